@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
-use mqcontainer::store::{Append, NewMessage, Options, Patience, Progress, ReadRequest, Store};
+use mqcontainer::store::{Append, NewMessage, Options, ReadMode, Progress, ReadRequest, Store};
 
 const MESSAGES: usize = 200_000;
 const QUEUES: i32 = 4;
@@ -29,7 +29,7 @@ fn run(batch: usize) {
     let dir = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let mut store = Store::open(options(dir.path()), Arc::clone(&disk), Now::default(), &Progress::default()).unwrap();
-    let (mut append, mut follow, mut jobs) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+    let (mut append, mut reput, mut jobs) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     let mut arrivals = Vec::new();
     for round in 0..MESSAGES / batch {
         let now = Millis(1_700_000_000_000 + i64::try_from(round).unwrap() / 10);
@@ -40,8 +40,8 @@ fn run(batch: usize) {
         append += start.elapsed();
         assert!(results.iter().all(Result::is_ok));
         let start = Instant::now();
-        store.follow(&mut arrivals);
-        follow += start.elapsed();
+        store.reput(&mut arrivals);
+        reput += start.elapsed();
         arrivals.clear();
         let start = Instant::now();
         for job in store.jobs(Now { wall: now, steady: Moment(now.0) }) {
@@ -58,7 +58,7 @@ fn run(batch: usize) {
     println!(
         "{batch:>6} {:>10} {:>10} {:>10} {:>10}",
         per_message(append),
-        per_message(follow),
+        per_message(reput),
         per_message(jobs),
         per_message(read)
     );
@@ -78,7 +78,7 @@ fn read_all(store: &Store) -> Duration {
                 max_bytes: 1 << 20,
                 filter: None,
             };
-            from = view.read(&request, Patience::MayBlock).unwrap().next;
+            from = view.read(&request, ReadMode::Blocking).unwrap().next;
         }
     }
     start.elapsed()

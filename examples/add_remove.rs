@@ -5,12 +5,12 @@
 
 mod support;
 
-use support::{Outcome, Peer, Running, broker_table, free_port, java_conf};
+use support::{ExampleResult, TestClient, RunningContainer, broker_table, free_port, java_conf};
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
-    let running = Running::start(&broker_table("broker-a", free_port())).await?;
-    let peer = Peer::new();
+async fn main() -> ExampleResult<()> {
+    let running = RunningContainer::start(&broker_table("broker-a", free_port())).await?;
+    let peer = TestClient::new();
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");
 

@@ -24,33 +24,33 @@ const TOPIC: &str = "Switched";
 fn main() -> Outcome<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
-        None => tokio::runtime::Runtime::new()?.block_on(show()),
+        None => tokio::runtime::Runtime::new()?.block_on(demonstrate()),
     }
 }
 
-async fn show() -> Outcome<()> {
-    let (folder, peer) = (tempfile::tempdir()?, Peer::new());
-    let nodes = [0, 1, 2].map(|number| Node::new(folder.path(), number));
+async fn demonstrate() -> Outcome<()> {
+    let (dir, peer) = (tempfile::tempdir()?, Peer::new());
+    let nodes = [0, 1, 2].map(|number| Node::new(dir.path(), number));
     println!("container 0 has this file, the others differ in ports and paths:\n{}", nodes[0].configuration(&nodes));
     let mut processes = nodes.iter().map(|node| node.start(&nodes)).collect::<Outcome<Vec<Process>>>()?;
-    let roles = ready(&nodes).await?;
-    let old = roles.iter().position(|role| role.contains("is master")).ok_or("no master")?;
-    let namesrv = local(nodes[(old + 1) % 3].namesrv);
+    let roles = wait_until_ready(&nodes).await?;
+    let old_master = roles.iter().position(|role| role.contains("is master")).ok_or("no master")?;
+    let namesrv = local_address(nodes[(old_master + 1) % 3].namesrv);
     send(&peer, &namesrv, "1").await;
     println!("SEND_OK: the whole SyncStateSet has it");
 
-    processes.remove(old).kill()?;
+    processes.remove(old_master).kill()?;
     let killed = Instant::now();
-    println!("container {old} is killed, with the master and a Controller");
+    println!("container {old_master} is killed, with the master and a Controller");
     send(&peer, &namesrv, "2").await;
     println!("a slave has taken over: SEND_OK after {} ms", killed.elapsed().as_millis());
 
-    processes.push(nodes[old].start(&nodes)?);
-    let role = ready(&nodes).await?.swap_remove(old);
+    processes.push(nodes[old_master].start(&nodes)?);
+    let role = wait_until_ready(&nodes).await?.swap_remove(old_master);
     let role = if role.contains("is slave") { "a slave" } else { "the master" };
     println!(
         "the old master is back as {role}, and has {:?}",
-        peer.pull_all(&local(nodes[old].broker), TOPIC, 2).await?
+        peer.pull_all(&local_address(nodes[old_master].broker), TOPIC, 2).await?
     );
     processes.into_iter().try_for_each(Process::stop)
 }
@@ -65,14 +65,14 @@ async fn send(peer: &Peer, namesrv: &str, body: &str) {
 }
 
 /// Waits until /readyz of each says 200, and shows what it says of its broker.
-async fn ready(nodes: &[Node]) -> Outcome<Vec<String>> {
-    let page = |node: &Node| get(([127, 0, 0, 1], node.http).into(), "/readyz");
+async fn wait_until_ready(nodes: &[Node]) -> Outcome<Vec<String>> {
+    let http_get = |node: &Node| get(([127, 0, 0, 1], node.http).into(), "/readyz");
     for node in nodes {
-        until("the container is ready", || async { page(node).await.is_ok_and(|(status, _)| status == 200) }).await;
+        until("the container is ready", || async { http_get(node).await.is_ok_and(|(status, _)| status == 200) }).await;
     }
     let mut lines = Vec::new();
     for node in nodes {
-        let (_, text) = page(node).await?;
+        let (_, text) = http_get(node).await?;
         let line = text.lines().find(|line| line.contains("broker-a")).unwrap_or_default();
         println!("container {}: {line}", node.number);
         lines.push(line.to_owned());
@@ -80,14 +80,14 @@ async fn ready(nodes: &[Node]) -> Outcome<Vec<String>> {
     Ok(lines)
 }
 
-fn local(port: u16) -> String {
+fn local_address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
 /// One container, and its ports.
 struct Node {
     number: usize,
-    folder: PathBuf,
+    dir: PathBuf,
     admin: u16,
     http: u16,
     namesrv: u16,
@@ -96,9 +96,9 @@ struct Node {
 }
 
 impl Node {
-    fn new(folder: &Path, number: usize) -> Node {
+    fn new(dir: &Path, number: usize) -> Node {
         let [admin, http, namesrv, controller, broker] = [(); 5].map(|()| free_port());
-        Node { number, folder: folder.join(number.to_string()), admin, http, namesrv, controller, broker }
+        Node { number, dir: dir.join(number.to_string()), admin, http, namesrv, controller, broker }
     }
 
     fn configuration(&self, all: &[Node]) -> String {
@@ -112,16 +112,16 @@ impl Node {
              controllerStorePath = \"{folder}/controller\"\n\
              {broker}brokerIP1 = \"127.0.0.1\"\nstorePathRootDir = \"{folder}/store\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
              enableControllerMode = true\ncontrollerAddr = \"{controllers}\"\nallAckInSyncStateSet = true\nslaveReadEnable = true\n",
-            names = list(|node| local(node.namesrv)),
-            peers = list(|node| format!("n{}-{}", node.number, local(node.controller))),
-            controllers = list(|node| local(node.controller)),
+            names = list(|node| local_address(node.namesrv)),
+            peers = list(|node| format!("n{}-{}", node.number, local_address(node.controller))),
+            controllers = list(|node| local_address(node.controller)),
             broker = broker_table("broker-a", self.broker),
-            folder = self.folder.display(),
+            folder = self.dir.display(),
         )
     }
 
     fn start(&self, all: &[Node]) -> Outcome<Process> {
-        let file = self.folder.with_extension("toml");
+        let file = self.dir.with_extension("toml");
         std::fs::write(&file, self.configuration(all))?;
         Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
     }

@@ -24,7 +24,7 @@ const TOPIC: &str = "Crossed";
 fn main() -> Outcome<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
-        None => tokio::runtime::Runtime::new()?.block_on(show()),
+        None => tokio::runtime::Runtime::new()?.block_on(demonstrate()),
     }
 }
 
@@ -32,18 +32,18 @@ fn start(file: &Path) -> Outcome<Process> {
     Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
 }
 
-async fn show() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let crossed = Crossed::write(folder.path())?;
+async fn demonstrate() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let crossed = Crossed::write(dir.path())?;
     let peer = Peer::new();
     let first = start(&crossed.files[0])?;
     let second = start(&crossed.files[1])?;
-    crossed.caught_up(&peer).await;
+    crossed.wait_until_caught_up(&peer).await;
     for number in 1..=2 {
         crossed.send_both(&peer, number).await?;
     }
     // A master waits for its slave only when the NameServer has named that one to it.
-    crossed.caught_up(&peer).await;
+    crossed.wait_until_caught_up(&peer).await;
     println!("SEND_OK: broker-a and its slave have it, broker-b and its slave have it");
     // Topics do not travel in the log: a master tells its slaves of them, which takes a moment.
     until("the slaves know the topic", || async {
@@ -55,8 +55,8 @@ async fn show() -> Outcome<()> {
     second.kill()?;
     println!("container 2 is killed");
     until("clients find the slave of broker-b in its place", || async {
-        let places = peer.route(&crossed.namesrv, TOPIC).await.unwrap_or_default();
-        places.contains(&("broker-b".to_owned(), crossed.slave_b.clone()))
+        let masters = peer.route(&crossed.namesrv, TOPIC).await.unwrap_or_default();
+        masters.contains(&("broker-b".to_owned(), crossed.slave_b.clone()))
     })
     .await;
     println!("clients find {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
@@ -73,7 +73,7 @@ async fn show() -> Outcome<()> {
     println!("producers of broker-a go on, SEND_OK: {:?}", peer.pull_all(&crossed.master_a, TOPIC, 3).await?);
 
     let second = start(&crossed.files[1])?;
-    crossed.caught_up(&peer).await;
+    crossed.wait_until_caught_up(&peer).await;
     println!("container 2 is back: broker-a's slave is 0 bytes behind, broker-b's slave is 0 bytes behind");
     crossed.send_both(&peer, 4).await?;
     println!("broker-a and broker-b after its return: code 0");
@@ -95,19 +95,19 @@ struct Crossed {
 
 impl Crossed {
     /// Writes the files of both containers.
-    fn write(folder: &Path) -> Outcome<Crossed> {
+    fn write(dir: &Path) -> Outcome<Crossed> {
         let namesrv = free_port();
         let [master_a, slave_b, master_b, slave_a] = [(); 4].map(|()| free_port());
-        let kv = folder.join("kvConfig.json");
-        let names = format!(
+        let kv = dir.join("kvConfig.json");
+        let namesrv_config = format!(
             "[namesrv]\nlistenPort = {namesrv}\nsupportActingMaster = true\nkvConfigPath = \"{}\"\n",
             kv.display()
         );
         let containers = [
-            both(folder, namesrv) + &names + &master("broker-a", master_a) + &slave("broker-b", slave_b),
-            both(folder, namesrv) + &master("broker-b", master_b) + &slave("broker-a", slave_a),
+            common_config(dir, namesrv) + &namesrv_config + &master("broker-a", master_a) + &slave("broker-b", slave_b),
+            common_config(dir, namesrv) + &master("broker-b", master_b) + &slave("broker-a", slave_a),
         ];
-        let files = [folder.join("container-1.toml"), folder.join("container-2.toml")];
+        let files = [dir.join("container-1.toml"), dir.join("container-2.toml")];
         for (file, text) in files.iter().zip(&containers) {
             std::fs::write(file, text)?;
             println!("{}:\n{text}", file.display());
@@ -118,7 +118,7 @@ impl Crossed {
     }
 
     /// Waits until all four serve, and each master has a slave that has all of its log.
-    async fn caught_up(&self, peer: &Peer) {
+    async fn wait_until_caught_up(&self, peer: &Peer) {
         until("all four are registered", || async {
             let Ok(route) = peer.route_data(&self.namesrv, "TBW102").await else { return false };
             route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).eq([2, 2])
@@ -142,14 +142,14 @@ impl Crossed {
 }
 
 /// What both containers have.
-fn both(folder: &Path, namesrv: u16) -> String {
+fn common_config(dir: &Path, namesrv: u16) -> String {
     format!(
         "[container]\nlistenPort = {}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"127.0.0.1:{namesrv}\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
          storePathRootDir = \"{}/${{brokerName}}-${{brokerId}}\"\ntotalReplicas = 2\ninSyncReplicas = 2\n\
          minInSyncReplicas = 1\nenableAutoInSyncReplicas = true\nenableSlaveActingMaster = true\n",
         free_port(),
-        folder.display()
+        dir.display()
     )
 }
 

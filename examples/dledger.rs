@@ -18,9 +18,9 @@ const TOPIC: &str = "Elected";
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
-    let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let tables = member_tables("broker-d", &ports, folder.path()).concat();
-    let running = Running::start_in(folder, &tables).await?;
+    let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
+    let tables = member_tables("broker-d", &ports, dir.path()).concat();
+    let running = Running::start_in(dir, &tables).await?;
     let peer = Peer::new();
 
     let first = leader(&running, &peer).await?;
@@ -35,9 +35,9 @@ async fn main() -> Outcome<()> {
 
     let member = ports.iter().position(|port| first.ends_with(&format!(":{port}"))).ok_or("not a member")?;
     let removed = Instant::now();
-    let answer = peer.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
-    println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", answer.code);
-    let next = another(&running, &peer, &first).await?;
+    let response = peer.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
+    println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", response.code);
+    let next = leader_other_than(&running, &peer, &first).await?;
     until("the next leader takes messages", || async { peer.send(&next, TOPIC, "4").await.is_ok() }).await;
     println!("producers go on at {next} after {} ms", removed.elapsed().as_millis());
     println!("it has {:?}", peer.pull_all(&next, TOPIC, 4).await?);
@@ -50,13 +50,13 @@ async fn main() -> Outcome<()> {
 
 /// Where clients find the leader: the member that is registered under id 0.
 async fn leader(running: &Running, peer: &Peer) -> Outcome<String> {
-    another(running, peer, "").await
+    leader_other_than(running, peer, "").await
 }
 
-async fn another(running: &Running, peer: &Peer, than: &str) -> Outcome<String> {
+async fn leader_other_than(running: &Running, peer: &Peer, previous: &str) -> Outcome<String> {
     let found = || async {
         let route = peer.route(&running.namesrv, "TBW102").await.unwrap_or_default();
-        route.into_iter().find(|(name, address)| name == "broker-d" && address != than).map(|(_, address)| address)
+        route.into_iter().find(|(name, address)| name == "broker-d" && address != previous).map(|(_, address)| address)
     };
     until("a leader is registered", || async { found().await.is_some() }).await;
     Ok(found().await.ok_or("it has gone again")?)

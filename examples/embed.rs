@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let container = Container::launch(Configuration::from_text(BROKER)?).await?;
     container.ready().await?;
     for broker in container.brokers() {
-        println!("{} is {} at {}", broker.title(), broker.state.word(), broker.endpoint);
+        println!("{} is {} at {}", broker.display_name(), broker.state.name(), broker.endpoint);
     }
     println!("clients find it through {:?}", container.addresses().name_server);
     println!("stopped; not saved: {:?}", container.shutdown().await);

@@ -11,13 +11,13 @@ use support::{Outcome, Peer, Running, free_port, java_conf};
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let port = free_port();
-    let conf = java_conf("broker-j", port, &folder.path().join("store"));
+    let conf = java_conf("broker-j", port, &dir.path().join("store"));
     println!("broker-j.conf:\n{conf}");
-    std::fs::write(folder.path().join("broker-j.conf"), &conf)?;
+    std::fs::write(dir.path().join("broker-j.conf"), &conf)?;
 
-    let running = Running::start_in(folder, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
+    let running = Running::start_in(dir, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
     let peer = Peer::new();
     let broker = format!("127.0.0.1:{port}");
 

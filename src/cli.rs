@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
 
-use crate::config::{self, Config, Outside, Warnings};
+use crate::config::{self, Config, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
 use crate::env::{Clock, SystemClock, SystemDisk};
 use crate::observe::{catalogue, logs};
@@ -79,10 +79,10 @@ enum Command {
 /// What `mqcontainer` does with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| explain(error).exit());
+    let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| add_config_hint(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG)) {
-        logs::tell("warning: -c after bench has no effect; name the cluster with --namesrv");
+        logs::print_stderr("warning: -c after bench has no effect; name the cluster with --namesrv");
     }
     let (file, log) = (arguments.config.as_deref(), arguments.log.as_deref());
     match arguments.command.unwrap_or(Command::Run) {
@@ -92,16 +92,16 @@ pub fn main() -> ExitCode {
         Command::Check { metrics: true, .. } => print(&catalogue::document()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
         Command::Check { .. } => check(file),
-        Command::Bench(arguments) => measure(*arguments, file, log),
+        Command::Bench(arguments) => run_bench(*arguments, file, log),
         Command::Import(arguments) => import(&arguments),
     }
 }
 
 /// Who names a file where a command is expected is told how to name it.
-fn explain(error: clap::Error) -> clap::Error {
+fn add_config_hint(error: clap::Error) -> clap::Error {
     match error.get(ContextKind::InvalidSubcommand) {
-        Some(ContextValue::String(word)) if Path::new(word).exists() => {
-            let reason = format!("{word} is a file and no command: mqcontainer -c {word}");
+        Some(ContextValue::String(argument)) if Path::new(argument).exists() => {
+            let reason = format!("{argument} is a file and no command: mqcontainer -c {argument}");
             Arguments::command().error(ErrorKind::InvalidSubcommand, reason)
         }
         _ => error,
@@ -121,15 +121,15 @@ fn ignored_config_option() -> Arg {
 }
 
 /// Without `--namesrv` it asks the NameServer that `mqcontainer` has with the same configuration.
-fn measure(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&str>) -> ExitCode {
+fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
         match load(file, &container::outside()) {
-            Ok((config, _)) => arguments.ask(namesrv_of(&config)),
-            Err(errors) => return refuse(&errors),
+            Ok((config, _)) => arguments.set_default_namesrv(namesrv_address(&config)),
+            Err(errors) => return report_config_errors(&errors),
         }
     }
     if let Some(log) = log
-        && let Err(error) = logs::start_in(None, Some(log), None)
+        && let Err(error) = logs::start_with_file(None, Some(log), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -137,26 +137,26 @@ fn measure(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&st
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error, EXIT_START),
     };
-    logs::finish();
+    logs::flush();
     code
 }
 
 /// Where clients of this machine reach the NameServer inside, or else those that the container registers at.
-fn namesrv_of(config: &Config) -> Option<String> {
-    let inside = config.namesrv.as_ref().map(|namesrv| match namesrv.bind {
+fn namesrv_address(config: &Config) -> Option<String> {
+    let embedded = config.namesrv.as_ref().map(|namesrv| match namesrv.bind {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, namesrv.port)),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::from((Ipv6Addr::LOCALHOST, namesrv.port)),
         ip => SocketAddr::from((ip, namesrv.port)),
     });
-    let outside = &config.container.namesrv_addrs;
-    inside.map(|address| address.to_string()).or_else(|| (!outside.is_empty()).then(|| outside.join(";")))
+    let external = &config.container.namesrv_addrs;
+    embedded.map(|address| address.to_string()).or_else(|| (!external.is_empty()).then(|| external.join(";")))
 }
 
 fn import(arguments: &import::Arguments) -> ExitCode {
     let outside = container::outside();
-    let mut tell = logs::tell;
+    let mut report = logs::print_stderr;
     let now = Millis(SystemClock::new().now_millis());
-    let mut machine = import::Machine { disk: Arc::new(SystemDisk), outside: &outside, now, tell: &mut tell };
+    let mut machine = import::ImportContext { disk: Arc::new(SystemDisk), outside: &outside, now, log: &mut report };
     match import::run(arguments, &mut machine) {
         Ok(summary) => print(&summary),
         Err(error) => fail(&error, EXIT_START),
@@ -164,20 +164,20 @@ fn import(arguments: &import::Arguments) -> ExitCode {
 }
 
 fn run(file: Option<&Path>, log: Option<&str>) -> ExitCode {
-    let environment = std::env::var("RUST_LOG").ok();
+    let env_filter = std::env::var("RUST_LOG").ok();
     let outside = container::outside();
     let (config, warnings) = match load(file, &outside) {
         Ok(loaded) => loaded,
-        Err(errors) => return refuse(&errors),
+        Err(errors) => return report_config_errors(&errors),
     };
-    if let Err(error) = logs::start_in(config.container.log.as_ref(), log, environment.as_deref()) {
+    if let Err(error) = logs::start_with_file(config.container.log.as_ref(), log, env_filter.as_deref()) {
         return fail(&error, EXIT_CONFIG);
     }
     for warning in &warnings.0 {
         tracing::warn!("{warning}");
     }
     let outcome = container::run_to_end(config, outside);
-    logs::finish();
+    logs::flush();
     match outcome {
         Outcome::Clean => ExitCode::SUCCESS,
         Outcome::NotStarted => ExitCode::from(EXIT_START),
@@ -187,13 +187,13 @@ fn run(file: Option<&Path>, log: Option<&str>) -> ExitCode {
 }
 
 fn fail(error: &dyn Display, code: u8) -> ExitCode {
-    logs::tell(&format!("error: {error}"));
+    logs::print_stderr(&format!("error: {error}"));
     ExitCode::from(code)
 }
 
-fn refuse(errors: &config::Errors) -> ExitCode {
+fn report_config_errors(errors: &config::Errors) -> ExitCode {
     for error in &errors.0 {
-        logs::tell(&format!("error: {error}"));
+        logs::print_stderr(&format!("error: {error}"));
     }
     ExitCode::from(EXIT_CONFIG)
 }
@@ -202,10 +202,10 @@ fn check(file: Option<&Path>) -> ExitCode {
     match load(file, &container::outside()) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
-                logs::tell(&format!("warning: {warning}"));
+                logs::print_stderr(&format!("warning: {warning}"));
             }
             let mut problems: Vec<_> =
-                container::check_folders(&config, &SystemDisk).iter().map(ToString::to_string).collect();
+                container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
             let unreadable =
                 config.proxy.as_ref().and_then(|options| proxy::load_certificate(options, &SystemDisk).err());
             problems.extend(unreadable.map(|error| error.to_string()));
@@ -214,7 +214,7 @@ fn check(file: Option<&Path>) -> ExitCode {
             }
             if problems.is_empty() { print(&config::summary(&config)) } else { ExitCode::from(EXIT_CONFIG) }
         }
-        Err(errors) => refuse(&errors),
+        Err(errors) => report_config_errors(&errors),
     }
 }
 
@@ -226,7 +226,7 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn load(file: Option<&Path>, outside: &Outside) -> Result<(Config, Warnings), config::Errors> {
+fn load(file: Option<&Path>, outside: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
     let path = file.unwrap_or(Path::new(DEFAULT_FILE));
     let Configuration { config, warnings } = match (outside.read)(path) {
         Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => {

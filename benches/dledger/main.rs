@@ -39,19 +39,19 @@ pub struct Arguments {
 
 /// All write three copies and acknowledge what two have.
 const BROKERS: usize = 3;
-const MEMBERS: Layout = Layout { group: Group::Dledger, kind: Kind::OneContainer };
-const MEMBERS_APART: Layout = Layout { group: Group::Dledger, kind: Kind::Processes };
-const MASTER: Layout = Layout { group: Group::Replicas, kind: Kind::OneContainer };
-const MASTER_APART: Layout = Layout { group: Group::Replicas, kind: Kind::Processes };
-const JAVA: Layout = Layout { group: Group::Dledger, kind: Kind::JavaContainer };
+const DLEDGER_ONE_PROCESS: Layout = Layout { group: Group::Dledger, kind: Kind::OneContainer };
+const DLEDGER_SEPARATE_PROCESSES: Layout = Layout { group: Group::Dledger, kind: Kind::Processes };
+const MASTER_SLAVE_ONE_PROCESS: Layout = Layout { group: Group::Replicas, kind: Kind::OneContainer };
+const MASTER_SLAVE_SEPARATE_PROCESSES: Layout = Layout { group: Group::Replicas, kind: Kind::Processes };
+const JAVA_DLEDGER: Layout = Layout { group: Group::Dledger, kind: Kind::JavaContainer };
 
 fn main() {
     let arguments = Arguments::parse();
-    let arguments = Arguments { settings: arguments.settings.settled(), ..arguments };
+    let arguments = Arguments { settings: arguments.settings.with_quick_overrides(), ..arguments };
     let settings = &arguments.settings;
     let java = (!settings.no_java).then(process::java_class_path);
-    let mut layouts = vec![MEMBERS, MASTER, MEMBERS_APART, MASTER_APART];
-    layouts.extend(java.is_some().then_some(JAVA));
+    let mut layouts = vec![DLEDGER_ONE_PROCESS, MASTER_SLAVE_ONE_PROCESS, DLEDGER_SEPARATE_PROCESSES, MASTER_SLAVE_SEPARATE_PROCESSES];
+    layouts.extend(java.is_some().then_some(JAVA_DLEDGER));
     let mut samples: Vec<Sample> = Vec::new();
     for round in 0..settings.rounds {
         for layout in &layouts {
@@ -60,7 +60,7 @@ fn main() {
         }
     }
     let report = Report::new(&arguments, &layouts, samples);
-    println!("{}", page::text(&report));
+    println!("{}", page::render(&report));
     page::write(&report, &settings.out("dledger"));
 }
 

@@ -6,7 +6,7 @@ use crate::Arguments;
 use crate::harness::deployment::{Idle, Layout};
 use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, command};
-use crate::harness::table::{FAILED, Figure, Table};
+use crate::harness::table::{FAILED, MetricSpec, Table};
 
 /// One run of one deployment.
 #[derive(Clone, Debug, Serialize)]
@@ -44,7 +44,7 @@ pub struct Report {
 pub const THROUGHPUT: &str = "saturated: throughput";
 pub const P99: &str = "fixed rate: p99";
 
-const FIGURES: [Figure<Sample, f64>; 20] = [
+const METRICS: [MetricSpec<Sample, f64>; 20] = [
     (THROUGHPUT, "messages/s", |sample| sample.saturated.messages_per_s),
     ("saturated: server CPU", "us/message", |sample| sample.saturated.cpu_us_per_message),
     ("saturated: p50", "us", |sample| sample.saturated.p50_us),
@@ -76,7 +76,7 @@ impl Report {
             rounds: arguments.settings.rounds,
             seconds: arguments.settings.seconds,
             rate: arguments.rate,
-            table: Table::new(layouts, &samples, |sample| sample.layout, &FIGURES),
+            table: Table::new(layouts, &samples, |sample| sample.layout, &METRICS),
             samples,
         }
     }

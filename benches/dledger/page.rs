@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::harness::chart::{LESS, MORE, Picture};
+use crate::harness::chart::{LESS_IS_BETTER, MORE_IS_BETTER, Chart};
 use crate::harness::deployment::Layout;
 use crate::harness::figures::publish;
 use crate::outcome::{P99, Report, THROUGHPUT};
-use crate::{JAVA, MASTER, MASTER_APART, MEMBERS, MEMBERS_APART};
+use crate::{JAVA_DLEDGER, MASTER_SLAVE_ONE_PROCESS, MASTER_SLAVE_SEPARATE_PROCESSES, DLEDGER_ONE_PROCESS, DLEDGER_SEPARATE_PROCESSES};
 
-const ABOUT: &str = "\
+const INTRODUCTION: &str = "\
 # What a majority costs
 
 Written by `cargo bench --bench dledger`. [Raw figures](bench/dledger.json): every run.
@@ -26,20 +26,20 @@ Central, default options of the virtual machine, and a million messages before t
 
 /// Figures in the picture.
 const PANELS: [(&str, &str); 9] = [
-    (THROUGHPUT, MORE),
-    ("saturated: server CPU", LESS),
-    ("saturated: p99", LESS),
-    ("16 producers: throughput", MORE),
-    ("16 producers: server CPU", LESS),
-    ("16 producers: p99", LESS),
-    (P99, LESS),
-    ("idle: memory (RSS)", LESS),
-    ("ready", LESS),
+    (THROUGHPUT, MORE_IS_BETTER),
+    ("saturated: server CPU", LESS_IS_BETTER),
+    ("saturated: p99", LESS_IS_BETTER),
+    ("16 producers: throughput", MORE_IS_BETTER),
+    ("16 producers: server CPU", LESS_IS_BETTER),
+    ("16 producers: p99", LESS_IS_BETTER),
+    (P99, LESS_IS_BETTER),
+    ("idle: memory (RSS)", LESS_IS_BETTER),
+    ("ready", LESS_IS_BETTER),
 ];
 
 /// What one figure of a group is to be, as a multiple of another deployment's.
 struct Goal {
-    figure: &'static str,
+    metric: &'static str,
     group: Layout,
     other: Layout,
     bound: Bound,
@@ -51,53 +51,53 @@ enum Bound {
 }
 
 const GOALS: [Goal; 6] = [
-    Goal { figure: THROUGHPUT, group: MEMBERS, other: JAVA, bound: Bound::AtLeast(5.0) },
-    Goal { figure: THROUGHPUT, group: MEMBERS_APART, other: JAVA, bound: Bound::AtLeast(5.0) },
-    Goal { figure: THROUGHPUT, group: MEMBERS, other: MASTER, bound: Bound::AtLeast(0.7) },
-    Goal { figure: THROUGHPUT, group: MEMBERS_APART, other: MASTER_APART, bound: Bound::AtLeast(0.7) },
-    Goal { figure: P99, group: MEMBERS, other: JAVA, bound: Bound::Below(0.25) },
-    Goal { figure: P99, group: MEMBERS_APART, other: JAVA, bound: Bound::Below(0.25) },
+    Goal { metric: THROUGHPUT, group: DLEDGER_ONE_PROCESS, other: JAVA_DLEDGER, bound: Bound::AtLeast(5.0) },
+    Goal { metric: THROUGHPUT, group: DLEDGER_SEPARATE_PROCESSES, other: JAVA_DLEDGER, bound: Bound::AtLeast(5.0) },
+    Goal { metric: THROUGHPUT, group: DLEDGER_ONE_PROCESS, other: MASTER_SLAVE_ONE_PROCESS, bound: Bound::AtLeast(0.7) },
+    Goal { metric: THROUGHPUT, group: DLEDGER_SEPARATE_PROCESSES, other: MASTER_SLAVE_SEPARATE_PROCESSES, bound: Bound::AtLeast(0.7) },
+    Goal { metric: P99, group: DLEDGER_ONE_PROCESS, other: JAVA_DLEDGER, bound: Bound::Below(0.25) },
+    Goal { metric: P99, group: DLEDGER_SEPARATE_PROCESSES, other: JAVA_DLEDGER, bound: Bound::Below(0.25) },
 ];
 
 impl Goal {
     /// A row of the table of goals; `None` without a measurement.
     fn row(&self, report: &Report) -> Option<String> {
-        let ratio = report.table.ratio(self.figure, self.group, self.other)?;
+        let ratio = report.table.ratio(self.metric, self.group, self.other)?;
         let (goal, is_reached) = match self.bound {
-            Bound::AtLeast(least) => (format!("at least {least}"), ratio >= least),
+            Bound::AtLeast(min) => (format!("at least {min}"), ratio >= min),
             Bound::Below(limit) => (format!("below {limit}"), ratio < limit),
         };
-        let verdict = if is_reached { "reached" } else { "missed" };
+        let status = if is_reached { "reached" } else { "missed" };
         let (group, other) = (self.group.name(), self.other.name());
-        Some(format!("| {} | {group} | {other} | {ratio:.2} | {goal} | {verdict} |", self.figure))
+        Some(format!("| {} | {group} | {other} | {ratio:.2} | {goal} | {status} |", self.metric))
     }
 }
 
 /// The page.
-pub fn text(report: &Report) -> String {
+pub fn render(report: &Report) -> String {
     let machine = report.machine.line();
     let Report { rounds, seconds, rate, .. } = report;
-    let mut page =
-        format!("{ABOUT}\n{machine}; rounds: {rounds} of {seconds} s, {rate} messages/s at the fixed rate.\n\n");
-    page += &report.table.markdown(Layout::name, None);
-    page += "\n## Goals\n\n| figure | of | as a multiple of | measured | goal | |\n|---|---|---|---|---|---|\n";
+    let mut document =
+        format!("{INTRODUCTION}\n{machine}; rounds: {rounds} of {seconds} s, {rate} messages/s at the fixed rate.\n\n");
+    document += &report.table.markdown(Layout::name, None);
+    document += "\n## Goals\n\n| figure | of | as a multiple of | measured | goal | |\n|---|---|---|---|---|---|\n";
     for row in GOALS.iter().filter_map(|goal| goal.row(report)) {
-        let _ = writeln!(page, "{row}");
+        let _ = writeln!(document, "{row}");
     }
-    page + "\n![DLedger](bench/dledger.svg)\n"
+    document + "\n![DLedger](bench/dledger.svg)\n"
 }
 
 /// Page, picture and raw figures.
 pub fn write(report: &Report, out: &Path) {
-    publish(out, "dledger.md", &text(report));
+    publish(out, "dledger.md", &render(report));
     publish(out, "bench/dledger.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));
-    publish(out, "bench/dledger.svg", &picture(report).svg());
+    publish(out, "bench/dledger.svg", &chart(report).svg());
 }
 
-fn picture(report: &Report) -> Picture {
-    Picture {
+fn chart(report: &Report) -> Chart {
+    Chart {
         title: format!("Three copies, two acknowledge: 1 KiB sends, fixed rate {}/s", report.rate),
-        legend: report.table.deployments.iter().map(|layout| layout.mark()).collect(),
+        legend: report.table.deployments.iter().map(|layout| layout.legend_entry()).collect(),
         panels: report.table.panels(&PANELS),
         source: report.machine.line(),
     }

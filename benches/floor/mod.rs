@@ -46,23 +46,23 @@ pub struct Arguments {
 /// Most connections with something to read that one round takes.
 const READY_MAX: usize = 1024;
 /// The file grows by so much, as a commit log does by its files.
-const STEP: u64 = 1 << 30;
-const LISTENER: u64 = u64::MAX;
+const FILE_GROWTH_BYTES: u64 = 1 << 30;
+const LISTENER_TOKEN: u64 = u64::MAX;
 
 /// Never returns; the process is ended by a signal.
 pub fn run(arguments: &Arguments) -> ! {
-    let mut floor = Floor::new(arguments);
+    let mut server = BaselineServer::new(arguments);
     let mut ready = Vec::with_capacity(READY_MAX);
     loop {
-        match epoll::wait(&floor.epoll, spare_capacity(&mut ready), None) {
+        match epoll::wait(&server.epoll, spare_capacity(&mut ready), None) {
             Err(Errno::INTR) => continue,
             waited => waited.unwrap(),
         };
-        floor.round(&mut ready);
+        server.process_ready(&mut ready);
     }
 }
 
-struct Floor {
+struct BaselineServer {
     epoll: OwnedFd,
     listener: TcpListener,
     route: Route,
@@ -76,16 +76,16 @@ struct Floor {
     records: Vec<u8>,
 }
 
-impl Floor {
-    fn new(arguments: &Arguments) -> Floor {
+impl BaselineServer {
+    fn new(arguments: &Arguments) -> BaselineServer {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, arguments.port)).unwrap();
         let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
-        epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), EventFlags::IN).unwrap();
+        epoll::add(&epoll, &listener, EventData::new_u64(LISTENER_TOKEN), EventFlags::IN).unwrap();
         let file = OpenOptions::new().create(true).truncate(true).write(true).open(&arguments.file).unwrap();
-        Floor {
+        BaselineServer {
             epoll,
             listener,
-            route: Route::to(arguments.port),
+            route: Route::new(arguments.port),
             peers: Vec::new(),
             file,
             sync: arguments.sync,
@@ -96,42 +96,42 @@ impl Floor {
     }
 
     /// Everything that is ready, from its bytes to its answers.
-    fn round(&mut self, ready: &mut Vec<epoll::Event>) {
+    fn process_ready(&mut self, ready: &mut Vec<epoll::Event>) {
         for event in ready.iter() {
-            let number = event.data.u64();
-            if number == LISTENER {
+            let token = event.data.u64();
+            if token == LISTENER_TOKEN {
                 self.accept();
                 continue;
             }
-            let slot = &mut self.peers[usize::try_from(number).unwrap()];
+            let slot = &mut self.peers[usize::try_from(token).unwrap()];
             let open = slot.as_mut().is_some_and(|peer| peer.read(&mut self.records, &self.route));
             if !open {
                 *slot = None;
             }
         }
-        self.store();
-        for event in ready.drain(..).filter(|event| event.data.u64() != LISTENER) {
-            let number = event.data.u64();
-            let slot = &mut self.peers[usize::try_from(number).unwrap()];
+        self.write_records();
+        for event in ready.drain(..).filter(|event| event.data.u64() != LISTENER_TOKEN) {
+            let token = event.data.u64();
+            let slot = &mut self.peers[usize::try_from(token).unwrap()];
             let Some(peer) = slot else { continue };
             match peer.write() {
                 Ok(None) => {}
-                Ok(Some(wanted)) => {
-                    epoll::modify(&self.epoll, &peer.socket, EventData::new_u64(number), wanted).unwrap();
+                Ok(Some(interest)) => {
+                    epoll::modify(&self.epoll, &peer.socket, EventData::new_u64(token), interest).unwrap();
                 }
                 Err(_) => *slot = None,
             }
         }
     }
 
-    fn store(&mut self) {
+    fn write_records(&mut self) {
         if self.records.is_empty() {
             return;
         }
         let end = self.written + self.records.len() as u64;
         while self.allocated < end {
-            rustix::fs::fallocate(&self.file, FallocateFlags::empty(), self.allocated, STEP).unwrap();
-            self.allocated += STEP;
+            rustix::fs::fallocate(&self.file, FallocateFlags::empty(), self.allocated, FILE_GROWTH_BYTES).unwrap();
+            self.allocated += FILE_GROWTH_BYTES;
         }
         self.file.write_all_at(&self.records, self.written).unwrap();
         self.written = end;

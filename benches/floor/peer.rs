@@ -14,14 +14,14 @@ use super::route::Route;
 /// One read takes at most so much, unless a single frame is longer.
 const READ_MAX: usize = 128 * 1024;
 /// Fixed fields of a stored record and the lengths of its three texts, without the texts and the body.
-const RECORD_FIXED: usize = 91;
+const RECORD_FIXED_BYTES: usize = 91;
 /// The properties a broker adds (CLUSTER, MSG_REGION, TRACE_ON) less those it removes (WAIT).
-const BROKER_PROPERTIES: usize = 52;
+const BROKER_PROPERTY_BYTES: usize = 52;
 /// Fixed fields of a message inside a batch.
-const BATCH_FIXED: usize = 22;
+const BATCH_FIXED_BYTES: usize = 22;
 
 /// An answer to a send; both numbers are written over the blanks.
-const ANSWER: &[u8] = b"\0\0\0\0\0\0\0\0{\"code\":0,\"extFields\":{\"queueId\":\"0\",\
+const SEND_RESPONSE: &[u8] = b"\0\0\0\0\0\0\0\0{\"code\":0,\"extFields\":{\"queueId\":\"0\",\
     \"msgId\":\"7F000001000078BF0000000000000104\",\"TRACE_ON\":\"true\",\"MSG_REGION\":\"DefaultRegion\",\"queueOffset\":\"0\"},\
     \"flag\":1,\"language\":\"JAVA\",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":513,\"opaque\":           }";
 /// Blanks for it, its sign included.
@@ -34,7 +34,7 @@ pub struct Peer {
     filled: usize,
     output: Vec<u8>,
     /// Bytes a record has besides its body, learnt from the first send of each kind: (single, in a batch).
-    beside_body: (Option<usize>, Option<usize>),
+    record_overhead: (Option<usize>, Option<usize>),
     /// The socket took no more; nothing is read until it does.
     blocked: bool,
 }
@@ -42,7 +42,7 @@ pub struct Peer {
 impl Peer {
     pub fn new(socket: TcpStream) -> Peer {
         let input = vec![0; READ_MAX];
-        Peer { socket, input, filled: 0, output: Vec::new(), beside_body: (None, None), blocked: false }
+        Peer { socket, input, filled: 0, output: Vec::new(), record_overhead: (None, None), blocked: false }
     }
 
     /// Reads once and takes all whole frames; false when the client has gone.
@@ -56,13 +56,13 @@ impl Peer {
             Err(error) => return error.kind() == ErrorKind::WouldBlock,
         }
         let mut start = 0;
-        while let Some(length) = word(&self.input[start..self.filled], 0) {
+        while let Some(length) = read_u32(&self.input[start..self.filled], 0) {
             let end = start + 4 + length;
             if end > self.filled {
                 self.input.resize(self.input.len().max(4 + length), 0);
                 break;
             }
-            self.frame(start, end, records, route);
+            self.handle_frame(start, end, records, route);
             start = end;
         }
         self.input.copy_within(start..self.filled, 0);
@@ -70,21 +70,21 @@ impl Peer {
         true
     }
 
-    fn frame(&mut self, start: usize, end: usize, records: &mut Vec<u8>, route: &Route) {
+    fn handle_frame(&mut self, start: usize, end: usize, records: &mut Vec<u8>, route: &Route) {
         let frame = &self.input[start..end];
-        let header_end = 8 + (word(frame, 4).unwrap() & 0x00FF_FFFF);
+        let header_end = 8 + (read_u32(frame, 4).unwrap() & 0x00FF_FFFF);
         let (header, body) = (&frame[8..header_end], &frame[header_end..]);
-        let beside_body = if header.starts_with(b"{\"code\":310,") {
-            *self.beside_body.0.get_or_insert_with(|| learn(frame, RECORD_FIXED + BROKER_PROPERTIES))
+        let record_overhead = if header.starts_with(b"{\"code\":310,") {
+            *self.record_overhead.0.get_or_insert_with(|| overhead_from_header(frame, RECORD_FIXED_BYTES + BROKER_PROPERTY_BYTES))
         } else if header.starts_with(b"{\"code\":320,") {
-            let each = RECORD_FIXED + BROKER_PROPERTIES - BATCH_FIXED;
-            *self.beside_body.1.get_or_insert_with(|| learn(frame, each)) * messages(body)
+            let per_message = RECORD_FIXED_BYTES + BROKER_PROPERTY_BYTES - BATCH_FIXED_BYTES;
+            *self.record_overhead.1.get_or_insert_with(|| overhead_from_header(frame, per_message)) * count_messages(body)
         } else {
-            return self.output.extend_from_slice(&route.answer(frame));
+            return self.output.extend_from_slice(&route.respond(frame));
         };
         records.extend_from_slice(body);
-        records.resize(records.len() + beside_body, 0);
-        answer(&mut self.output, opaque(header));
+        records.resize(records.len() + record_overhead, 0);
+        write_response(&mut self.output, opaque(header));
     }
 
     /// Writes all answers at once; `Some` when epoll has to look for something else from now on.
@@ -102,13 +102,13 @@ impl Peer {
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> Option<usize> {
+fn read_u32(bytes: &[u8], at: usize) -> Option<usize> {
     Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
 }
 
 /// Texts of a record from a whole header, once for each connection: the clients' headers are all of one length.
 #[cold]
-fn learn(frame: &[u8], fixed: usize) -> usize {
+fn overhead_from_header(frame: &[u8], fixed: usize) -> usize {
     let command = frame::decode(&mut BytesMut::from(frame)).unwrap().unwrap();
     assert!(matches!(command.code, request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE), "{command:?}");
     let header = SendRequest::decode(&command.ext).unwrap();
@@ -116,9 +116,9 @@ fn learn(frame: &[u8], fixed: usize) -> usize {
 }
 
 /// Of a batch: each message begins with its length.
-fn messages(batch: &[u8]) -> usize {
+fn count_messages(batch: &[u8]) -> usize {
     let (mut at, mut count) = (0, 0);
-    while let Some(length) = word(batch, at).filter(|length| *length > 0) {
+    while let Some(length) = read_u32(batch, at).filter(|length| *length > 0) {
         at += length;
         count += 1;
     }
@@ -133,10 +133,10 @@ fn opaque(header: &[u8]) -> &[u8] {
     &header[at..at + length]
 }
 
-fn answer(output: &mut Vec<u8>, opaque: &[u8]) {
+fn write_response(output: &mut Vec<u8>, opaque: &[u8]) {
     let start = output.len();
-    output.extend_from_slice(ANSWER);
-    let header = u32::try_from(ANSWER.len() - 8).unwrap();
+    output.extend_from_slice(SEND_RESPONSE);
+    let header = u32::try_from(SEND_RESPONSE.len() - 8).unwrap();
     output[start..start + 4].copy_from_slice(&(header + 4).to_be_bytes());
     output[start + 4..start + 8].copy_from_slice(&header.to_be_bytes());
     let digits = output.len() - 1 - OPAQUE_DIGITS;

@@ -16,7 +16,7 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn to(port: u16) -> Route {
+    pub fn new(port: u16) -> Route {
         let broker = BrokerData {
             broker_addrs: [(0, format!("127.0.0.1:{port}"))].into(),
             broker_name: NAME.into(),
@@ -44,20 +44,20 @@ impl Route {
 
     /// Empty for a request that wants none.
     #[cold]
-    pub fn answer(&self, request: &[u8]) -> Vec<u8> {
-        let asked = frame::decode(&mut BytesMut::from(request)).unwrap().unwrap();
-        if asked.is_oneway() {
+    pub fn respond(&self, request: &[u8]) -> Vec<u8> {
+        let command = frame::decode(&mut BytesMut::from(request)).unwrap().unwrap();
+        if command.is_oneway() {
             return Vec::new();
         }
-        let body = match asked.code {
+        let body = match command.code {
             request::GET_ROUTEINFO_BY_TOPIC => self.topic.clone(),
             request::GET_BROKER_CLUSTER_INFO => self.cluster.clone(),
             _ => Vec::new(),
         };
-        let Command { opaque, language, version, serialization, .. } = asked;
+        let Command { opaque, language, version, serialization, .. } = command;
         let flag = FLAG_RESPONSE;
         let body = body.into();
-        let answer = Command { opaque, language, version, serialization, flag, body, ..Command::default() };
-        frame::encode_to_bytes(&answer).to_vec()
+        let response = Command { opaque, language, version, serialization, flag, body, ..Command::default() };
+        frame::encode_to_bytes(&response).to_vec()
     }
 }

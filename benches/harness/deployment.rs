@@ -15,7 +15,7 @@ use mqcontainer::protocol::json;
 use mqcontainer::remoting::{Client, Limits, Transport};
 use serde::{Deserialize, Serialize};
 
-use super::chart::{self, Mark};
+use super::chart::{self, LegendEntry};
 use super::process::{Process, free_port};
 use super::scrape;
 
@@ -81,7 +81,7 @@ impl Layout {
     }
 
     /// In pictures: groups by colour, Java's apart.
-    pub fn mark(self) -> Mark {
+    pub fn legend_entry(self) -> LegendEntry {
         let colour = match (self.group, self.kind) {
             (_, Kind::JavaContainer) => chart::ORANGE,
             (_, Kind::JavaContainers | Kind::Floor) => chart::GREY,
@@ -90,7 +90,7 @@ impl Layout {
             (_, Kind::OneContainer) => chart::BLUE,
             (_, Kind::Processes) => chart::LIGHT_BLUE,
         };
-        Mark { name: self.name(), colour }
+        LegendEntry { name: self.name(), colour }
     }
 }
 
@@ -120,7 +120,7 @@ pub struct Deployment {
     namesrv_process: Option<Process>,
     brokers: usize,
     confs: Vec<PathBuf>,
-    starter: Starter,
+    launcher: Launcher,
 }
 
 /// Without clients.
@@ -133,12 +133,12 @@ pub struct Idle {
 }
 
 /// Recovery of many messages may take long.
-const READY: Duration = Duration::from_secs(240);
-const POLL: Duration = Duration::from_millis(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(240);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Of the commit log files of a broker, these may still be written, dispatched or read.
 const FILES_KEPT: usize = 2;
 /// The floor has one file, which grows by so much.
-const FLOOR_STEP: u64 = 1 << 30;
+const BASELINE_FILE_GROWTH_BYTES: u64 = 1 << 30;
 
 impl Deployment {
     pub fn start(plan: &Plan) -> Deployment {
@@ -148,23 +148,23 @@ impl Deployment {
     /// With more lines for single brokers, by their number.
     pub fn start_each(plan: &Plan, lines: impl Fn(usize) -> String) -> Deployment {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap().keep();
-        let starter = Starter { plan: plan.clone(), directory };
+        let launcher = Launcher { plan: plan.clone(), directory };
         let port = free_port();
         let namesrv = format!("127.0.0.1:{port}");
         let mut namesrv_process = match plan.kind {
-            Kind::JavaContainer | Kind::JavaContainers => Some(starter.java_namesrv(port)),
-            Kind::OneContainer | Kind::Processes => Some(starter.namesrv(port)),
+            Kind::JavaContainer | Kind::JavaContainers => Some(launcher.java_namesrv(port)),
+            Kind::OneContainer | Kind::Processes => Some(launcher.namesrv(port)),
             Kind::Floor => None,
         };
         if let Some(process) = &mut namesrv_process {
             await_brokers(&namesrv, |_| true, std::slice::from_mut(process));
         }
         let ports: Vec<u16> = (0..plan.brokers).map(|_| free_port()).collect();
-        let conf = |index| starter.conf(index, &ports, &namesrv, &lines(index));
+        let conf = |index| launcher.conf(index, &ports, &namesrv, &lines(index));
         let confs = (0..plan.brokers).map(conf).collect();
         let brokers = plan.brokers;
         let (kind, ready, servers) = (plan.kind, Duration::ZERO, Vec::new());
-        let mut deployment = Deployment { namesrv, ready, kind, servers, namesrv_process, brokers, confs, starter };
+        let mut deployment = Deployment { namesrv, ready, kind, servers, namesrv_process, brokers, confs, launcher };
         deployment.start_brokers();
         deployment
     }
@@ -173,30 +173,30 @@ impl Deployment {
     pub fn start_brokers(&mut self) {
         // A NameServer that still lists brokers of before would make these ready too early.
         if self.kind != Kind::Floor {
-            await_brokers(&self.namesrv, |known| count(known) == 0, &mut []);
+            await_brokers(&self.namesrv, |cluster| broker_count(cluster) == 0, &mut []);
         }
-        let (namesrv, starter, confs) = (&self.namesrv, &self.starter, &self.confs);
-        let began = Instant::now();
+        let (namesrv, launcher, confs) = (&self.namesrv, &self.launcher, &self.confs);
+        let started_at = Instant::now();
         let each = |start: &dyn Fn(&str, &[PathBuf]) -> Process| {
             let one = |(index, conf)| start(&format!("container-{index}"), std::slice::from_ref(conf));
             confs.iter().enumerate().map(one).collect()
         };
         self.servers = match self.kind {
-            Kind::OneContainer => vec![starter.container("container", namesrv, confs)],
-            Kind::Processes => each(&|name, confs| starter.container(name, namesrv, confs)),
-            Kind::JavaContainer => vec![starter.java_container("container", namesrv, confs)],
-            Kind::JavaContainers => each(&|name, confs| starter.java_container(name, namesrv, confs)),
-            Kind::Floor => vec![starter.floor(namesrv)],
+            Kind::OneContainer => vec![launcher.container("container", namesrv, confs)],
+            Kind::Processes => each(&|name, confs| launcher.container(name, namesrv, confs)),
+            Kind::JavaContainer => vec![launcher.java_container("container", namesrv, confs)],
+            Kind::JavaContainers => each(&|name, confs| launcher.java_container(name, namesrv, confs)),
+            Kind::Floor => vec![launcher.start_baseline(namesrv)],
         };
         self.await_all();
-        self.ready = began.elapsed();
+        self.ready = started_at.elapsed();
     }
 
     /// Until the NameServer knows all brokers, and of a DLedger group the leader.
     fn await_all(&mut self) {
-        let (brokers, elects) = (self.brokers, self.starter.plan.group == Group::Dledger);
-        let are_there = |known: &ClusterInfo| count(known) >= brokers && (!elects || has_master(known));
-        await_brokers(&self.namesrv, are_there, &mut self.servers);
+        let (brokers, needs_leader) = (self.brokers, self.launcher.plan.group == Group::Dledger);
+        let is_complete = |cluster: &ClusterInfo| broker_count(cluster) >= brokers && (!needs_leader || has_master(cluster));
+        await_brokers(&self.namesrv, is_complete, &mut self.servers);
     }
 
     /// As `mqcontainer bench --server-pid` takes them.
@@ -207,7 +207,7 @@ impl Deployment {
 
     /// For whatever belongs to this deployment; it is removed with it.
     pub fn directory(&self) -> &Path {
-        &self.starter.directory
+        &self.launcher.directory
     }
 
     /// All broker processes together.
@@ -243,9 +243,9 @@ impl Deployment {
     }
 
     /// The pages of metrics of all broker processes; empty when none answers.
-    pub fn metrics(&self, is_packed: bool) -> Vec<u8> {
-        let pages = self.servers.iter().filter_map(|server| scrape::page(server.http()?, is_packed));
-        pages.flatten().collect()
+    pub fn metrics(&self, is_gzip: bool) -> Vec<u8> {
+        let responses = self.servers.iter().filter_map(|server| scrape::fetch_metrics(server.http()?, is_gzip));
+        responses.flatten().collect()
     }
 
     /// Without any client.
@@ -275,10 +275,10 @@ impl Deployment {
         for conf in &self.confs {
             let mut files = files_in(&store(conf).join("commitlog"));
             files.truncate(files.len().saturating_sub(FILES_KEPT));
-            files.iter().for_each(|file| punch(file, 0));
+            files.iter().for_each(|file| punch_hole(file, 0));
         }
         if self.kind == Kind::Floor {
-            punch(&self.starter.records(), FILES_KEPT as u64 * FLOOR_STEP);
+            punch_hole(&self.launcher.records_file(), FILES_KEPT as u64 * BASELINE_FILE_GROWTH_BYTES);
         }
     }
 
@@ -287,8 +287,8 @@ impl Deployment {
     pub fn drop_page_cache(&self) {
         assert!(self.servers.is_empty(), "stop the brokers before");
         for conf in &self.confs {
-            for folder in tree(&store(conf)) {
-                for path in files_in(&folder) {
+            for dir in dir_tree(&store(conf)) {
+                for path in files_in(&dir) {
                     let file = fs::File::open(path).unwrap();
                     file.sync_all().unwrap();
                     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
@@ -299,11 +299,11 @@ impl Deployment {
 
     /// Ends the brokers as an operator does; returns how long the last one took.
     pub fn stop_brokers(&mut self) -> Duration {
-        let began = Instant::now();
-        self.servers.iter().for_each(Process::ask_to_stop);
+        let started_at = Instant::now();
+        self.servers.iter().for_each(Process::request_stop);
         self.servers.iter_mut().for_each(Process::wait);
         self.servers.clear();
-        began.elapsed()
+        started_at.elapsed()
     }
 
     /// Ends the brokers as a crash does.
@@ -314,12 +314,12 @@ impl Deployment {
 
     /// Ends everything; returns how long the last broker took.
     pub fn stop(&mut self) -> Duration {
-        let took = self.stop_brokers();
+        let elapsed = self.stop_brokers();
         if let Some(process) = &mut self.namesrv_process {
-            process.ask_to_stop();
+            process.request_stop();
             process.wait();
         }
-        took
+        elapsed
     }
 }
 
@@ -327,7 +327,7 @@ impl Drop for Deployment {
     fn drop(&mut self) {
         self.servers.clear();
         self.namesrv_process = None;
-        let _ = fs::remove_dir_all(&self.starter.directory);
+        let _ = fs::remove_dir_all(&self.launcher.directory);
     }
 }
 
@@ -338,22 +338,22 @@ fn store(conf: &Path) -> PathBuf {
 }
 
 /// The folder and all below it; none if it does not exist.
-fn tree(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
-    let below = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
-    below.flat_map(|path| tree(&path)).chain([folder.to_owned()]).collect()
+fn dir_tree(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+    let subdirs = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
+    subdirs.flat_map(|path| dir_tree(&path)).chain([dir.to_owned()]).collect()
 }
 
 /// Sorted by name, which for commit logs is by age.
-fn files_in(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()).collect();
     files.sort();
     files
 }
 
 /// A hole up to `kept` bytes before the end.
-fn punch(path: &Path, kept: u64) {
+fn punch_hole(path: &Path, kept: u64) {
     use rustix::fs::FallocateFlags;
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     let length = file.metadata().unwrap().len().saturating_sub(kept);
@@ -363,50 +363,50 @@ fn punch(path: &Path, kept: u64) {
     rustix::fs::fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, length).unwrap();
 }
 
-struct Starter {
+struct Launcher {
     plan: Plan,
     directory: PathBuf,
 }
 
-impl Starter {
+impl Launcher {
     /// A stock Java file that both implementations read; everything it does not say has Java's default.
     fn conf(&self, index: usize, ports: &[u16], namesrv: &str, lines: &str) -> PathBuf {
         let file = format!("broker-{index}.conf");
         let (number, id) = if self.plan.group == Group::Masters { (index, 0) } else { (0, index) };
-        let member = if self.plan.group == Group::Dledger { member(index, ports) } else { String::new() };
+        let member = if self.plan.group == Group::Dledger { dledger_conf(index, ports) } else { String::new() };
         let store = store(&self.directory.join(&file));
         let flush = if self.plan.sync_flush { "flushDiskType=SYNC_FLUSH\n" } else { "" };
-        let more = format!("{flush}{member}{}{lines}", self.plan.conf);
+        let extra_lines = format!("{flush}{member}{}{lines}", self.plan.conf);
         let name = format!("broker-{number}");
-        let broker = deployment::Broker { name: &name, id, port: ports[index], namesrv, store: &store, more: &more };
+        let broker = deployment::Broker { name: &name, id, port: ports[index], namesrv, store: &store, extra_lines: &extra_lines };
         self.write(&file, &broker.conf())
     }
 
     fn namesrv(&self, port: u16) -> Process {
-        self.ours("namesrv", &deployment::namesrv(free_port(), port, &self.directory))
+        self.start_mqcontainer("namesrv", &deployment::namesrv(free_port(), port, &self.directory))
     }
 
     fn container(&self, name: &str, namesrv: &str, confs: &[PathBuf]) -> Process {
         let http = format!("127.0.0.1:{}", free_port());
-        self.ours(name, &deployment::container(free_port(), namesrv, confs, Some(&http))).with_http(http)
+        self.start_mqcontainer(name, &deployment::container(free_port(), namesrv, confs, Some(&http))).with_http(http)
     }
 
-    fn ours(&self, name: &str, toml: &str) -> Process {
+    fn start_mqcontainer(&self, name: &str, toml: &str) -> Process {
         let file = self.write(&format!("{name}.toml"), toml);
         let mut command = Command::new(&self.plan.server);
         command.args(["run", "-c"]).arg(file).env("RUST_LOG", "warn");
         Process::start(name, &self.directory, command)
     }
 
-    fn records(&self) -> PathBuf {
+    fn records_file(&self) -> PathBuf {
         self.directory.join("records")
     }
 
     /// This very program, which holds the floor too.
-    fn floor(&self, address: &str) -> Process {
+    fn start_baseline(&self, address: &str) -> Process {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let port = address.rsplit(':').next().unwrap();
-        command.args(["floor", "--port", port, "--file"]).arg(self.records());
+        command.args(["floor", "--port", port, "--file"]).arg(self.records_file());
         if self.plan.sync_flush {
             command.arg("--sync");
         }
@@ -420,7 +420,7 @@ impl Starter {
 
     fn java_container(&self, name: &str, namesrv: &str, confs: &[PathBuf]) -> Process {
         let file = self.write(&format!("{name}.conf"), &deployment::java_container(free_port(), namesrv, confs));
-        self.java(name, deployment::JAVA_CONTAINER, &file)
+        self.java(name, deployment::JAVA_CONTAINER_CLASS, &file)
     }
 
     fn java(&self, name: &str, class: &str, conf: &Path) -> Process {
@@ -438,7 +438,7 @@ impl Starter {
 }
 
 /// Members speak to each other at the port above the one for clients, which a broker without slaves does not need.
-fn member(index: usize, ports: &[u16]) -> String {
+fn dledger_conf(index: usize, ports: &[u16]) -> String {
     let peers: Vec<String> =
         ports.iter().enumerate().map(|(id, port)| format!("n{id}-127.0.0.1:{}", port + 1)).collect();
     let peers = peers.join(";");
@@ -446,21 +446,21 @@ fn member(index: usize, ports: &[u16]) -> String {
 }
 
 /// Asks the NameServer (106) until it answers with the brokers wanted.
-fn await_brokers(namesrv: &str, wanted: impl Fn(&ClusterInfo) -> bool, processes: &mut [Process]) {
+fn await_brokers(namesrv: &str, condition: impl Fn(&ClusterInfo) -> bool, processes: &mut [Process]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let deadline = Instant::now() + READY;
+    let deadline = Instant::now() + READY_TIMEOUT;
     runtime.block_on(async {
         let tasks = Tasks::new();
         loop {
             // A client of its own each time: one that failed to connect waits before it tries again.
             let transport = Transport::new(Limits::default());
             let client = Client::new(&"bench".into(), &transport, Arc::new(SystemClock::new()), &tasks.child(), None);
-            if registered(&client, namesrv).await.as_ref().is_some_and(&wanted) {
+            if registered(&client, namesrv).await.as_ref().is_some_and(&condition) {
                 break;
             }
-            processes.iter_mut().for_each(Process::must_run);
-            assert!(Instant::now() < deadline, "not the brokers wanted at {namesrv} within {READY:?}");
-            tokio::time::sleep(POLL).await;
+            processes.iter_mut().for_each(Process::assert_running);
+            assert!(Instant::now() < deadline, "not the brokers wanted at {namesrv} within {READY_TIMEOUT:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         tasks.cancel();
     });
@@ -469,14 +469,14 @@ fn await_brokers(namesrv: &str, wanted: impl Fn(&ClusterInfo) -> bool, processes
 async fn registered(client: &Client, namesrv: &str) -> Option<ClusterInfo> {
     let command =
         mqcontainer::protocol::command::Command { code: request::GET_BROKER_CLUSTER_INFO, ..Default::default() };
-    let answer = client.call(namesrv, command, Duration::from_secs(3)).await.ok()?;
-    json::from_java(&answer.body.to_bytes()).ok()
+    let response = client.call(namesrv, command, Duration::from_secs(3)).await.ok()?;
+    json::from_java(&response.body.to_bytes()).ok()
 }
 
-fn count(known: &ClusterInfo) -> usize {
-    known.broker_addr_table.values().map(|name| name.broker_addrs.len()).sum()
+fn broker_count(cluster: &ClusterInfo) -> usize {
+    cluster.broker_addr_table.values().map(|name| name.broker_addrs.len()).sum()
 }
 
-fn has_master(known: &ClusterInfo) -> bool {
-    known.broker_addr_table.values().any(|name| name.broker_addrs.contains_key(&BrokerId::MASTER.0))
+fn has_master(cluster: &ClusterInfo) -> bool {
+    cluster.broker_addr_table.values().any(|name| name.broker_addrs.contains_key(&BrokerId::MASTER.0))
 }

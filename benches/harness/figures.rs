@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-pub use mqcontainer::bench::figures::{median, show};
+pub use mqcontainer::bench::figures::{median, format_number};
 
 /// Writes a file of results and says so.
-pub fn publish(folder: &Path, name: &str, content: &str) {
-    let path = folder.join(name);
+pub fn publish(dir: &Path, name: &str, content: &str) {
+    let path = dir.join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(&path, content).unwrap();
     eprintln!("wrote {}", path.display());
@@ -17,8 +17,8 @@ pub fn publish(folder: &Path, name: &str, content: &str) {
 pub const PROXY_SECTION: &str = "\n## Through the Proxy\n";
 
 /// That page before the section, and from it on.
-pub fn performance_page(docs: &Path) -> (String, String) {
-    let mut page = fs::read_to_string(docs.join("performance.md")).unwrap_or_default();
-    let section = page.split_off(page.find(PROXY_SECTION).unwrap_or(page.len()));
-    (page, section)
+pub fn split_performance_doc(docs: &Path) -> (String, String) {
+    let mut document = fs::read_to_string(docs.join("performance.md")).unwrap_or_default();
+    let section = document.split_off(document.find(PROXY_SECTION).unwrap_or(document.len()));
+    (document, section)
 }

@@ -25,36 +25,36 @@ pub fn run(port: u16, topic: &str, batch: Option<usize>, duration: Duration) -> 
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let window: Vec<u8> =
-            (number..number + requests).flat_map(|queue| send(topic, queue % QUEUES, batch)).collect();
+            (number..number + requests).flat_map(|queue| encode_send(topic, queue % QUEUES, batch)).collect();
         (&stream).write_all(&window).unwrap();
         (BufReader::with_capacity(64 << 10, stream), window)
     };
     let mut connections: Vec<_> = (0..CONNECTIONS).map(connect).collect();
-    let (began, mut stored, mut answer) = (Instant::now(), 0, Vec::new());
+    let (started_at, mut stored, mut response) = (Instant::now(), 0, Vec::new());
     loop {
-        let goes_on = began.elapsed() < duration;
+        let continues = started_at.elapsed() < duration;
         for (stream, window) in &mut connections {
-            (0..requests).for_each(|_| expect_success(stream, &mut answer));
+            (0..requests).for_each(|_| expect_success(stream, &mut response));
             stored += WINDOW;
-            if goes_on {
+            if continues {
                 stream.get_mut().write_all(window).unwrap();
             }
         }
-        if !goes_on {
+        if !continues {
             return stored as f64;
         }
     }
 }
 
-fn expect_success(stream: &mut impl Read, answer: &mut Vec<u8>) {
+fn expect_success(stream: &mut impl Read, response: &mut Vec<u8>) {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
-    answer.resize(u32::from_be_bytes(length) as usize, 0);
-    stream.read_exact(answer).unwrap();
-    assert!(answer[4..].starts_with(br#"{"code":0,"#), "{}", String::from_utf8_lossy(answer));
+    response.resize(u32::from_be_bytes(length) as usize, 0);
+    stream.read_exact(response).unwrap();
+    assert!(response[4..].starts_with(br#"{"code":0,"#), "{}", String::from_utf8_lossy(response));
 }
 
-fn send(topic: &str, queue: usize, batch: Option<usize>) -> Bytes {
+fn encode_send(topic: &str, queue: usize, batch: Option<usize>) -> Bytes {
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: BODY.to_vec().into(), ..Command::default() };
     let queue = queue.to_string();
     let values = ["bench", topic, "TBW102", "4", &queue, "0", "1700000000000", "0", PROPERTIES, "0", "false"];

@@ -30,8 +30,8 @@ pub struct Load {
 pub fn until_steady(program: &Path, deployment: &Deployment, topic: &str) {
     let (namesrv, pids) = (&deployment.namesrv, deployment.pids());
     let options = ["send", "--mode", "async", "--warmup", "steady", "--duration", "100ms", "--size", "1KiB"];
-    let to = ["--topic", topic, "--namesrv", namesrv, "--server-pid", &pids, "--connections", "16"];
-    Generator::start(program, deployment.directory(), "steady", &[&options[..], &to].concat()).load();
+    let target_options = ["--topic", topic, "--namesrv", namesrv, "--server-pid", &pids, "--connections", "16"];
+    Generator::start(program, deployment.directory(), "steady", &[&options[..], &target_options].concat()).load();
     deployment.discard_full_files();
 }
 

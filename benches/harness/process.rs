@@ -5,21 +5,21 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::{Program, Usage, claim_port};
+use mqcontainer::env::{ChildProcess, Usage, claim_port};
 
 /// A child that does not outlive its owner.
 pub struct Process {
-    program: Program,
+    program: ChildProcess,
     name: String,
     /// Of its `/metrics`, if it has them.
     http: Option<String>,
 }
 
-const STOPPED: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Process {
     pub fn start(name: &str, directory: &Path, mut command: Command) -> Process {
-        let program = Program::start(command.current_dir(directory), &directory.join(format!("{name}.log")));
+        let program = ChildProcess::start(command.current_dir(directory), &directory.join(format!("{name}.log")));
         let program = program.unwrap_or_else(|error| panic!("{command:?}: {error}"));
         Process { program, name: name.to_owned(), http: None }
     }
@@ -38,8 +38,8 @@ impl Process {
     }
 
     /// Ends the bench with the process's log when the process has ended.
-    pub fn must_run(&mut self) {
-        assert!(!self.program.has_ended(), "{} has ended\n{}", self.name, self.program.said());
+    pub fn assert_running(&mut self) {
+        assert!(!self.program.has_exited(), "{} has ended\n{}", self.name, self.program.output());
     }
 
     /// Takes no CPU until it is resumed; what clients send waits in its sockets.
@@ -56,16 +56,16 @@ impl Process {
         self.program.kill();
     }
 
-    pub fn ask_to_stop(&self) {
-        self.program.ask_to_stop();
+    pub fn request_stop(&self) {
+        self.program.terminate();
     }
 
     /// Kills it when it takes too long, so that a time to stop is this limit at most.
     pub fn wait(&mut self) {
-        let deadline = Instant::now() + STOPPED;
-        while !self.program.has_ended() {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !self.program.has_exited() {
             if Instant::now() >= deadline {
-                eprintln!("{} does not stop within {STOPPED:?} and is killed", self.name);
+                eprintln!("{} does not stop within {STOP_TIMEOUT:?} and is killed", self.name);
                 self.program.kill();
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -73,7 +73,7 @@ impl Process {
     }
 
     pub fn usage(&self) -> Usage {
-        Usage::of(self.pid()).unwrap()
+        Usage::from_pid(self.pid()).unwrap()
     }
 }
 

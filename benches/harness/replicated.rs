@@ -17,9 +17,9 @@ use super::deployment::{Deployment, Group, Kind, Plan};
 use super::generator::{self, Generator, Load, millis};
 
 /// A Java slave that found no master at once tries again after 5 s.
-const FOLLOWED: Duration = Duration::from_secs(240);
-const POLL: Duration = Duration::from_millis(50);
-const CALL: Duration = Duration::from_secs(3);
+const SLAVE_CONNECT_TIMEOUT: Duration = Duration::from_secs(240);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the benches of replication let one choose.
 #[derive(clap::Args, Clone, Debug)]
@@ -58,7 +58,7 @@ pub struct Settings {
 
 impl Settings {
     /// As given, or one short round.
-    pub fn settled(self) -> Settings {
+    pub fn with_quick_overrides(self) -> Settings {
         if !self.quick {
             return self;
         }
@@ -139,12 +139,12 @@ impl<'a> Replicated<'a> {
             Work::Sync => String::new(),
             Work::Saturated => self.settings.inflight.to_string(),
         };
-        let own: &[&str] = match work {
+        let workload_options: &[&str] = match work {
             Work::Rate(_) => &["--rate", &number],
             Work::Sync => &[],
             Work::Saturated => &["--mode", "async", "--inflight", &number],
         };
-        let options = [&shared[..], &measured, own].concat();
+        let options = [&shared[..], &measured, workload_options].concat();
         Generator::start(&program, self.deployment.directory(), "load", &options).load().expect("a load that works")
     }
 }
@@ -170,26 +170,26 @@ impl Settings {
 /// Asks the NameServer who the master is, and the master (907) until so many slaves are linked to it.
 fn await_slaves(namesrv: &str, slaves: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let deadline = Instant::now() + FOLLOWED;
+    let deadline = Instant::now() + SLAVE_CONNECT_TIMEOUT;
     runtime.block_on(async {
         let tasks = Tasks::new();
         let transport = Transport::new(Limits::default());
         let client = Client::new(&"bench".into(), &transport, Arc::new(SystemClock::new()), &tasks, None);
-        while followers(&client, namesrv).await.unwrap_or_default() < slaves {
-            assert!(Instant::now() < deadline, "not {slaves} slaves follow within {FOLLOWED:?}");
-            tokio::time::sleep(POLL).await;
+        while connected_slaves(&client, namesrv).await.unwrap_or_default() < slaves {
+            assert!(Instant::now() < deadline, "not {slaves} slaves follow within {SLAVE_CONNECT_TIMEOUT:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         tasks.cancel();
     });
 }
 
-async fn followers(client: &Client, namesrv: &str) -> Option<usize> {
-    let ask = |code| Command { code, ..Command::default() };
-    let answer = client.call(namesrv, ask(request::GET_BROKER_CLUSTER_INFO), CALL).await.ok()?;
-    let cluster: ClusterInfo = json::from_java(&answer.body.to_bytes()).ok()?;
+async fn connected_slaves(client: &Client, namesrv: &str) -> Option<usize> {
+    let command_for = |code| Command { code, ..Command::default() };
+    let response = client.call(namesrv, command_for(request::GET_BROKER_CLUSTER_INFO), CALL_TIMEOUT).await.ok()?;
+    let cluster: ClusterInfo = json::from_java(&response.body.to_bytes()).ok()?;
     let group = cluster.broker_addr_table.into_values().next()?;
     let master = group.broker_addrs.get(&BrokerId::MASTER.0)?;
-    let answer = client.call(master, ask(request::GET_BROKER_HA_STATUS), CALL).await.ok()?;
-    let status: HaRuntimeInfo = json::from_java(&answer.body.to_bytes()).ok()?;
+    let response = client.call(master, command_for(request::GET_BROKER_HA_STATUS), CALL_TIMEOUT).await.ok()?;
+    let status: HaRuntimeInfo = json::from_java(&response.body.to_bytes()).ok()?;
     Some(status.ha_connection_info.len())
 }

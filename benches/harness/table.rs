@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use super::chart::Panel;
-use super::figures::{median, show};
+use super::chart::BarPanel;
+use super::figures::{median, format_number};
 
 /// One figure: medians, one for each deployment; `None` where it was not measured.
 #[derive(Clone, Debug, Serialize)]
@@ -26,7 +26,7 @@ pub struct Table<Column> {
 }
 
 /// A figure's name, its unit, and where a sample has it.
-pub type Figure<Sample, Value> = (&'static str, &'static str, fn(&Sample) -> Value);
+pub type MetricSpec<Sample, Value> = (&'static str, &'static str, fn(&Sample) -> Value);
 
 impl<Column: Copy + PartialEq> Table<Column> {
     /// Without figures that nobody has.
@@ -34,16 +34,16 @@ impl<Column: Copy + PartialEq> Table<Column> {
         deployments: &[Column],
         samples: &[Sample],
         column: fn(&Sample) -> Column,
-        figures: &[Figure<Sample, Value>],
+        metrics: &[MetricSpec<Sample, Value>],
     ) -> Table<Column> {
-        let row = |(name, unit, take): &Figure<Sample, Value>| {
-            let of = |deployed: &Column| {
-                let values = samples.iter().filter(|s| column(s) == *deployed).filter_map(|s| take(s).into());
+        let row = |(name, unit, extract): &MetricSpec<Sample, Value>| {
+            let aggregate = |deployed: &Column| {
+                let values = samples.iter().filter(|s| column(s) == *deployed).filter_map(|s| extract(s).into());
                 if *name == FAILED { values.reduce(|sum, value| sum + value) } else { median(values.collect()) }
             };
-            Row { name, unit, medians: deployments.iter().map(of).collect() }
+            Row { name, unit, medians: deployments.iter().map(aggregate).collect() }
         };
-        let rows = figures.iter().map(row).filter(|row| row.medians.iter().any(Option::is_some));
+        let rows = metrics.iter().map(row).filter(|row| row.medians.iter().any(Option::is_some));
         Table { deployments: deployments.to_vec(), medians: rows.collect() }
     }
 
@@ -54,27 +54,27 @@ impl<Column: Copy + PartialEq> Table<Column> {
     }
 
     /// One deployment's figure as a multiple of another's.
-    pub fn ratio(&self, name: &str, of: Column, to: Column) -> Option<f64> {
-        Some(self.median(name, of)? / self.median(name, to)?)
+    pub fn ratio(&self, name: &str, numerator: Column, denominator: Column) -> Option<f64> {
+        Some(self.median(name, numerator)? / self.median(name, denominator)?)
     }
 
     /// For a picture: figures by name, and whether less or more of each is better.
-    pub fn panels(&self, wanted: &[(&str, &'static str)]) -> Vec<Panel> {
+    pub fn panels(&self, wanted: &[(&str, &'static str)]) -> Vec<BarPanel> {
         let panel = |(name, better): &(&str, &'static str)| {
             let row = self.medians.iter().find(|row| row.name == *name)?;
-            Some(Panel { title: row.name.to_owned(), unit: row.unit, better, bars: row.medians.clone() })
+            Some(BarPanel { title: row.name.to_owned(), unit: row.unit, better, bars: row.medians.clone() })
         };
         wanted.iter().filter_map(panel).collect()
     }
 
     /// For a page, with the ratio of two columns at the end if wanted.
-    pub fn markdown(&self, head: impl Fn(Column) -> String, ratio: Option<(Column, Column)>) -> String {
-        let mut names: Vec<String> = self.deployments.iter().map(|column| head(*column)).collect();
-        names.extend(ratio.map(|(of, to)| format!("{} / {}", head(of), head(to))));
+    pub fn markdown(&self, column_title: impl Fn(Column) -> String, ratio: Option<(Column, Column)>) -> String {
+        let mut names: Vec<String> = self.deployments.iter().map(|column| column_title(*column)).collect();
+        names.extend(ratio.map(|(numerator, denominator)| format!("{} / {}", column_title(numerator), column_title(denominator))));
         let mut text = format!("| | {} |\n|{}\n", names.join(" | "), "---|".repeat(names.len() + 1));
         for Row { name, unit, medians } in &self.medians {
             let mut cells: Vec<String> = medians.iter().copied().map(cell).collect();
-            cells.extend(ratio.map(|(of, to)| cell(self.ratio(name, of, to))));
+            cells.extend(ratio.map(|(numerator, denominator)| cell(self.ratio(name, numerator, denominator))));
             let unit = if unit.is_empty() { String::new() } else { format!(", {unit}") };
             let _ = writeln!(text, "| {name}{unit} | {} |", cells.join(" | "));
         }
@@ -83,5 +83,5 @@ impl<Column: Copy + PartialEq> Table<Column> {
 }
 
 fn cell(value: Option<f64>) -> String {
-    value.filter(|value| value.is_finite()).map_or_else(|| "-".to_owned(), show)
+    value.filter(|value| value.is_finite()).map_or_else(|| "-".to_owned(), format_number)
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{median, show};
+use harness::figures::{median, format_number};
 use harness::machine::{self, Machine};
 
 /// Work that a program of benches/java does: `class namesrv warmupSeconds seconds`, which prints "begin", and "end" with the pieces since.
@@ -95,7 +95,7 @@ fn main() {
 }
 
 fn compare(arguments: &Arguments, load: &Load, java: &str) {
-    let mut sides = [Kind::OneContainer, Kind::JavaContainer].map(|kind| {
+    let mut servers = [Kind::OneContainer, Kind::JavaContainer].map(|kind| {
         let deployment = arguments.deploy(kind, java, load.conf);
         if kind.is_java() {
             cpu_micros(&deployment, load, java, arguments.warm_up);
@@ -104,16 +104,16 @@ fn compare(arguments: &Arguments, load: &Load, java: &str) {
         (deployment, Vec::new())
     });
     for _ in 0..arguments.rounds {
-        for (deployment, samples) in &mut sides {
+        for (deployment, samples) in &mut servers {
             deployment.resume();
             samples.push(cpu_micros(deployment, load, java, arguments.seconds));
             deployment.pause();
         }
     }
-    let ratios = sides[0].1.iter().zip(&sides[1].1).map(|(ours, javas)| show(ours / javas));
+    let ratios = servers[0].1.iter().zip(&servers[1].1).map(|(native, java_value)| format_number(native / java_value));
     println!("{}, round by round: {}", load.name, ratios.collect::<Vec<_>>().join(" "));
-    let [ours, javas] = sides.map(|(_, samples)| median(samples).expect("at least one round"));
-    println!("{}: {} us of server CPU, Java {} us, ratio {}", load.name, show(ours), show(javas), show(ours / javas));
+    let [native, java_value] = servers.map(|(_, samples)| median(samples).expect("at least one round"));
+    println!("{}: {} us of server CPU, Java {} us, ratio {}", load.name, format_number(native), format_number(java_value), format_number(native / java_value));
 }
 
 /// One run of a load: the server's CPU for each piece of work.
@@ -125,23 +125,23 @@ fn cpu_micros(deployment: &Deployment, load: &Load, java: &str, seconds: u32) ->
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let (mut began, mut result) = (Duration::ZERO, None);
+    let (mut started_at, mut result) = (Duration::ZERO, None);
     for line in BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap) {
         if line == "begin" {
-            began = deployment.usage().cpu;
-        } else if let Some(pieces) = line.strip_prefix("end ") {
-            result = Some((deployment.usage().cpu.saturating_sub(began), pieces.parse::<f64>().unwrap()));
+            started_at = deployment.usage().cpu;
+        } else if let Some(operations) = line.strip_prefix("end ") {
+            result = Some((deployment.usage().cpu.saturating_sub(started_at), operations.parse::<f64>().unwrap()));
         }
     }
     assert!(client.wait().unwrap().success(), "{} has failed", load.class);
-    let (cpu, pieces) = result.expect("the load says how much it has done");
-    let micros = cpu.as_secs_f64() * 1e6 / pieces;
+    let (cpu, operations) = result.expect("the load says how much it has done");
+    let micros = cpu.as_secs_f64() * 1e6 / operations;
     eprintln!(
         "{}, {}: {} a second, {} us",
         load.name,
         deployment.kind.name(),
-        show(pieces / f64::from(seconds)),
-        show(micros)
+        format_number(operations / f64::from(seconds)),
+        format_number(micros)
     );
     micros
 }

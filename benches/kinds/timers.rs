@@ -13,16 +13,16 @@ use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use mqcontainer::protocol::{frame, json};
 
 use crate::harness::deployment::Deployment;
-use crate::harness::figures::show;
+use crate::harness::figures::format_number;
 
 /// The timers that wait are due in each of these seconds.
-const SECONDS: std::ops::Range<u32> = 3_600..259_200;
+const DELAY_SECONDS: std::ops::Range<u32> = 3_600..259_200;
 /// A prime: neighbours in the log are far apart in time.
 const STRIDE: u32 = 7_919;
 /// One send in so many is waited for.
 const WINDOW: usize = 500;
-const IDLE: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(5);
+const IDLE_TIME: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub fn measure(count: u32, deploy: impl Fn() -> Deployment) {
     load(&mut deploy(), "ordinary messages", count, ("waiting", "SOME_OTHER_NAME"));
@@ -35,33 +35,33 @@ pub fn measure(count: u32, deploy: impl Fn() -> Deployment) {
 }
 
 fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, property): (&str, &str)) {
-    let delay = |number: u32| SECONDS.start + number * STRIDE % (SECONDS.end - SECONDS.start);
-    let frames: Vec<Bytes> = SECONDS.map(|number| oneway(send("waiting", property, delay(number).into()))).collect();
+    let delay = |number: u32| DELAY_SECONDS.start + number * STRIDE % (DELAY_SECONDS.end - DELAY_SECONDS.start);
+    let frames: Vec<Bytes> = DELAY_SECONDS.map(|number| oneway(send("waiting", property, delay(number).into()))).collect();
     let mut broker = Connection::to_broker(deployment);
-    broker.pour(frames.iter().cycle().take(count as usize));
-    assert_eq!(broker.stored(stored_in), count);
+    broker.send_all(frames.iter().cycle().take(count as usize));
+    assert_eq!(broker.max_offset(stored_in), count);
     // It comes when all before it are in the wheel.
     broker.probe(100);
     let (micros, loaded) = (deployment.usage().cpu.as_secs_f64() * 1e6 / f64::from(count), deployment.memory_mib());
-    println!("{count} {name}: {} us of server CPU each, then {} MiB", show(micros), show(loaded));
+    println!("{count} {name}: {} us of server CPU each, then {} MiB", format_number(micros), format_number(loaded));
     deployment.stop_brokers();
     deployment.start_brokers();
     let (late, _) = Connection::to_broker(deployment).probe(100);
-    let (cpu, idle) = (deployment.usage().cpu, deployment.idle(IDLE));
+    let (cpu, idle) = (deployment.usage().cpu, deployment.idle(IDLE_TIME));
     println!(
         "  started again: serves after {:.2?}, first timer {late} ms late, {cpu:.2?} of CPU until then; idle {} MiB, {} % of a core",
         deployment.ready,
-        show(idle.memory_mib),
-        show(idle.cpu_percent)
+        format_number(idle.memory_mib),
+        format_number(idle.cpu_percent)
     );
 }
 
 fn burst(deployment: &Deployment, broker: &mut Connection, count: u32) {
     let due = (now() + 3_000 + i64::from(count) / 25) / 1_000 * 1_000;
-    broker.pour(std::iter::repeat_n(&oneway(send("burst", "TIMER_DELIVER_MS", due)), count as usize));
+    broker.send_all(std::iter::repeat_n(&oneway(send("burst", "TIMER_DELIVER_MS", due)), count as usize));
     std::thread::sleep(Duration::from_millis(u64::try_from(due - now()).expect("the burst is sent before it is due")));
     let (cpu, mut late, mut slowest, mut memory) = (deployment.usage().cpu, 0, Duration::ZERO, 0_f64);
-    while broker.stored("burst") < count {
+    while broker.max_offset("burst") < count {
         let probed = broker.probe(100);
         (late, slowest, memory) = (late.max(probed.0), slowest.max(probed.1), memory.max(deployment.memory_mib()));
     }
@@ -69,8 +69,8 @@ fn burst(deployment: &Deployment, broker: &mut Connection, count: u32) {
     println!(
         "{count} due at once came within {} ms, {} us each, {} MiB; meanwhile timers were at most {late} ms late, requests took at most {slowest:.0?}",
         now() - due,
-        show(micros),
-        show(memory)
+        format_number(micros),
+        format_number(memory)
     );
 }
 
@@ -109,25 +109,25 @@ fn oneway(command: Command) -> Bytes {
 struct Connection(TcpStream, BytesMut);
 
 impl Connection {
-    fn to(address: &str) -> Connection {
+    fn connect(address: &str) -> Connection {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
         Connection(stream, BytesMut::new())
     }
 
     fn to_broker(deployment: &Deployment) -> Connection {
-        let answer = Connection::to(&deployment.namesrv).call(&command(request::GET_BROKER_CLUSTER_INFO, &[]));
-        let info: ClusterInfo = json::from_java(&answer.body.to_bytes()).unwrap();
-        Connection::to(&info.broker_addr_table.values().next().unwrap().broker_addrs[&0])
+        let response = Connection::connect(&deployment.namesrv).call(&command(request::GET_BROKER_CLUSTER_INFO, &[]));
+        let info: ClusterInfo = json::from_java(&response.body.to_bytes()).unwrap();
+        Connection::connect(&info.broker_addr_table.values().next().unwrap().broker_addrs[&0])
     }
 
     fn call(&mut self, command: &Command) -> Command {
         self.0.write_all(&frame::encode_to_bytes(command)).unwrap();
         let mut buffer = [0; 4096];
         loop {
-            if let Some(answer) = frame::decode(&mut self.1).unwrap() {
-                assert_eq!(answer.code, response::SUCCESS, "{:?}", answer.remark);
-                return answer;
+            if let Some(response) = frame::decode(&mut self.1).unwrap() {
+                assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
+                return response;
             }
             let read = self.0.read(&mut buffer).unwrap();
             assert!(read > 0, "the server has closed the connection");
@@ -135,7 +135,7 @@ impl Connection {
         }
     }
 
-    fn pour<'f>(&mut self, frames: impl Iterator<Item = &'f Bytes>) {
+    fn send_all<'f>(&mut self, frames: impl Iterator<Item = &'f Bytes>) {
         let mut frames = frames.map(|frame| &frame[..]).peekable();
         while frames.peek().is_some() {
             self.0.write_all(&frames.by_ref().take(WINDOW).collect::<Vec<_>>().concat()).unwrap();
@@ -143,24 +143,24 @@ impl Connection {
         }
     }
 
-    fn stored(&mut self, topic: &str) -> u32 {
-        let answer = self.call(&command(request::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")]));
-        answer.ext.get("offset").unwrap().parse().unwrap()
+    fn max_offset(&mut self, topic: &str) -> u32 {
+        let response = self.call(&command(request::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")]));
+        response.ext.get("offset").unwrap().parse().unwrap()
     }
 
     /// Sends a timer and waits for it: by how many milliseconds it is late, and the slowest request meanwhile.
     fn probe(&mut self, delay: i64) -> (i64, Duration) {
-        let (before, due, mut slowest) = (self.stored("probe"), now() + delay, Duration::ZERO);
+        let (before, due, mut slowest) = (self.max_offset("probe"), now() + delay, Duration::ZERO);
         self.call(&send("probe", "TIMER_DELAY_MS", delay));
         loop {
-            let asked = Instant::now();
-            let has_come = self.stored("probe") > before;
-            slowest = slowest.max(asked.elapsed());
-            if has_come {
+            let requested_at = Instant::now();
+            let is_delivered = self.max_offset("probe") > before;
+            slowest = slowest.max(requested_at.elapsed());
+            if is_delivered {
                 assert!(now() >= due, "a timer has come early");
                 return (now() - due, slowest);
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

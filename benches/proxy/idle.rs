@@ -37,28 +37,28 @@ pub struct Idle {
 }
 
 pub fn measure(program: &Path, clients: u32, is_tls: bool, are_consumers: bool) -> Idle {
-    let folder = tempfile::tempdir().unwrap();
-    let issued = Issued::new(folder.path()).unwrap();
-    let patient = "channelExpiredTimeout = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"2m\"\n";
-    let server = Server::ours(program, &format!("{}{patient}", issued.keys));
+    let dir = tempfile::tempdir().unwrap();
+    let certificate = Issued::new(dir.path()).unwrap();
+    let long_timeouts = "channelExpiredTimeout = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"2m\"\n";
+    let server = Server::native(program, &format!("{}{long_timeouts}", certificate.keys));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let (before_mib, mut starting, mut open) = (server.memory_mib(), JoinSet::new(), Vec::new());
         for number in 0..clients {
             let socket = TcpStream::connect(&server.grpc).await.unwrap();
             socket.set_nodelay(true).unwrap();
             let calls = match is_tls {
-                true => http2(issued.handshake(socket).await.unwrap()).await,
+                true => http2(certificate.handshake(socket).await.unwrap()).await,
                 false => http2(socket).await,
             };
-            starting.spawn(introduce(calls, number, are_consumers));
+            starting.spawn(connect_client(calls, number, are_consumers));
             if starting.len() == STARTING_MAX {
                 open.push(starting.join_next().await.unwrap().unwrap());
             }
         }
         open.extend(starting.join_all().await);
         for (_, responses) in open.iter_mut().flatten() {
-            let said = responses.poll_data(&mut Context::from_waker(Waker::noop()));
-            assert!(said.is_pending(), "a stream does not wait any more: {said:?}");
+            let polled = responses.poll_data(&mut Context::from_waker(Waker::noop()));
+            assert!(polled.is_pending(), "a stream does not wait any more: {polled:?}");
         }
         Idle { clients, is_tls, are_consumers, before_mib, after_mib: server.memory_mib() }
     })
@@ -73,8 +73,8 @@ pub async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static)
 pub type Call = (SendStream<Bytes>, RecvStream);
 
 /// Settings and heartbeats; returns the streams that stay open.
-async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool) -> Vec<Call> {
-    let long_id = |beat: u32| format!("{beat:X>720}");
+async fn connect_client(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool) -> Vec<Call> {
+    let long_id = |heartbeat: u32| format!("{heartbeat:X>720}");
     let topic = || api::Resource::from("grpc");
     let group = || is_consumer.then(|| format!("idle-{}", number / GROUP_MEMBERS).as_str().into());
     let (client_type, pub_sub) = if is_consumer {
@@ -88,12 +88,12 @@ async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool
     let settings = api::Settings { client_type: Some(client_type), pub_sub: Some(pub_sub), ..Default::default() };
     let command = api::TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(settings)) };
     let mut open = vec![call(&mut calls, "Telemetry", (number, &long_id(0)), &command).await];
-    for beat in 1..=HEARTBEATS {
+    for heartbeat in 1..=HEARTBEATS {
         drop(
             call(
                 &mut calls,
                 "Heartbeat",
-                (number, &long_id(beat)),
+                (number, &long_id(heartbeat)),
                 &api::HeartbeatRequest { group: group(), client_type },
             )
             .await,
@@ -120,14 +120,14 @@ pub async fn call(
     (number, request_id): (u32, &str),
     message: &impl Message,
 ) -> Call {
-    let head = http::Request::post(format!("http://proxy.test/apache.rocketmq.v2.MessagingService/{method}"))
+    let http_request = http::Request::post(format!("http://proxy.test/apache.rocketmq.v2.MessagingService/{method}"))
         .header("content-type", "application/grpc")
         .header("x-mq-language", "JAVA")
         .header("x-mq-request-id", request_id)
         .header("x-mq-client-id", format!("idle@{number}"));
     std::future::poll_fn(|context| calls.poll_ready(context)).await.unwrap();
-    let (response, mut requests) = calls.send_request(head.body(()).unwrap(), false).unwrap();
-    requests.send_data(frames::framed(message).into(), method != "Telemetry").unwrap();
+    let (response, mut requests) = calls.send_request(http_request.body(()).unwrap(), false).unwrap();
+    requests.send_data(frames::encode_frame(message).into(), method != "Telemetry").unwrap();
     let mut responses = response.await.unwrap().into_body();
     if method == "ReceiveMessage" {
         return (requests, responses);

@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::idle::{call, http2};
-use crate::load::Measured;
+use crate::load::Measurement;
 use crate::server::Server;
 
 /// A latency counts from the tick at which its send begins, whatever is still under way.
-pub fn send(server: &Server, seconds: f64, rate: u32) -> Measured {
+pub fn send(server: &Server, seconds: f64, rate: u32) -> Measurement {
     let (before, count) = (server.cpu(), (seconds * f64::from(rate)) as u32);
     let mut latencies = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let socket = TcpStream::connect(&server.grpc).await.unwrap();
@@ -24,10 +24,10 @@ pub fn send(server: &Server, seconds: f64, rate: u32) -> Measured {
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
         for number in 0..count {
             ticks.tick().await;
-            let (calls, began) = (calls.clone(), Instant::now());
+            let (calls, started_at) = (calls.clone(), Instant::now());
             sends.spawn(async move {
                 send_one(calls, number).await;
-                began.elapsed()
+                started_at.elapsed()
             });
         }
         sends.join_all().await
@@ -35,7 +35,7 @@ pub fn send(server: &Server, seconds: f64, rate: u32) -> Measured {
     latencies.sort();
     let millis = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
     let cpu_micros = Some((server.cpu() - before).as_secs_f64() * 1e6 / f64::from(count));
-    Measured { rate: rate.into(), failed: 0.0, cpu_micros, p50_millis: millis(50), p99_millis: millis(99) }
+    Measurement { rate: rate.into(), failed: 0.0, cpu_micros, p50_millis: millis(50), p99_millis: millis(99) }
 }
 
 /// To the topic that nobody reads.

@@ -16,7 +16,7 @@ pub struct Client {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Measured {
+pub struct Measurement {
     pub rate: f64,
     pub failed: f64,
     /// Of the server, for each message; none without messages.
@@ -35,14 +35,14 @@ impl Client {
         Client { output: BufReader::new(child.stdout.take().unwrap()).lines(), child }
     }
 
-    pub fn run(&mut self, server: &Server, kind: &str, address: &str, seconds: f64, rate: u32) -> Measured {
-        let (before, began) = (server.cpu(), Instant::now());
+    pub fn run(&mut self, server: &Server, kind: &str, address: &str, seconds: f64, rate: u32) -> Measurement {
+        let (before, started_at) = (server.cpu(), Instant::now());
         writeln!(self.child.stdin.as_mut().unwrap(), "{kind} {address} {seconds} {rate}").unwrap();
         let line = self.output.by_ref().map(Result::unwrap).find(|line| line.starts_with("result ")).expect("a result");
         let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
         let [messages, failed, p50, p99] = numbers[..] else { panic!("{line}") };
-        let measured = Measured {
-            rate: messages / began.elapsed().as_secs_f64(),
+        let measured = Measurement {
+            rate: messages / started_at.elapsed().as_secs_f64(),
             failed,
             cpu_micros: (messages > 0.0).then(|| (server.cpu() - before).as_secs_f64() * 1e6 / messages),
             p50_millis: p50 / 1000.0,

@@ -31,10 +31,10 @@ use std::time::Instant;
 use clap::Parser;
 use serde::Serialize;
 
-use harness::figures::{PROXY_SECTION, performance_page, publish, show};
+use harness::figures::{PROXY_SECTION, performance_page, publish, format_number};
 use harness::machine::{self, Machine};
 use harness::table::{Figure, Table};
-use load::{Client, Measured};
+use load::{Client, Measurement};
 use server::{Kind, Server};
 
 /// Messages a second of the load whose latency is measured.
@@ -75,31 +75,31 @@ struct Arguments {
 struct Sample {
     kind: Kind,
     load_average: f64,
-    send: Measured,
+    send: Measurement,
     paced: Attempts,
     /// The same by a client of this bench.
     light: Attempts,
-    receive: Measured,
-    direct: Measured,
+    receive: Measurement,
+    direct: Measurement,
     /// Java's Proxy forwards no remoting in local mode.
-    forwarded: Option<Measured>,
+    forwarded: Option<Measurement>,
     memory_mib: f64,
 }
 
 /// Runs at a fixed rate, each with the percent of time that the host has kept.
 #[derive(Serialize)]
-struct Attempts(Vec<(Measured, f64)>);
+struct Attempts(Vec<(Measurement, f64)>);
 
 impl Attempts {
-    fn make(most: usize, mut run: impl FnMut() -> Measured) -> Attempts {
+    fn make(max_attempts: usize, mut run: impl FnMut() -> Measurement) -> Attempts {
         let mut all = vec![machine::with_steal(&mut run)];
-        while all.len() < most && all.iter().all(|(_, steal)| *steal > STEAL_MAX) {
+        while all.len() < max_attempts && all.iter().all(|(_, steal)| *steal > STEAL_MAX) {
             all.push(machine::with_steal(&mut run));
         }
         Attempts(all)
     }
 
-    fn quietest(&self) -> &(Measured, f64) {
+    fn least_steal(&self) -> &(Measurement, f64) {
         self.0.iter().min_by(|(_, one), (_, other)| one.total_cmp(other)).unwrap()
     }
 }
@@ -113,17 +113,17 @@ const DIRECT: &str = "remoting to the broker: CPU of a send";
 /// Figures, and the most that each is to be of Java's.
 const GOALS: [(&str, f64); 4] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25), (LIGHT_P99, 0.25)];
 
-const FIGURES: &[Figure<Sample, Option<f64>>] = &[
+const METRICS: &[Figure<Sample, Option<f64>>] = &[
     (SEND, "us", |sample| sample.send.cpu_micros),
     (RECEIVE, "us", |sample| sample.receive.cpu_micros),
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
-    ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.quietest().0.p50_millis)),
-    (P99, "ms", |sample| Some(sample.paced.quietest().0.p99_millis)),
-    ("time that the host kept meanwhile", "%", |sample| Some(sample.paced.quietest().1)),
+    ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.least_steal().0.p50_millis)),
+    (P99, "ms", |sample| Some(sample.paced.least_steal().0.p99_millis)),
+    ("time that the host kept meanwhile", "%", |sample| Some(sample.paced.least_steal().1)),
     ("gRPC: that p99 in the first attempt", "ms", |sample| Some(sample.paced.0[0].0.p99_millis)),
     ("time that the host kept in that one", "%", |sample| Some(sample.paced.0[0].1)),
-    ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.quietest().0.p50_millis)),
-    (LIGHT_P99, "ms", |sample| Some(sample.light.quietest().0.p99_millis)),
+    ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.least_steal().0.p50_millis)),
+    (LIGHT_P99, "ms", |sample| Some(sample.light.least_steal().0.p99_millis)),
     (DIRECT, "us", |sample| sample.direct.cpu_micros),
     ("remoting through the Proxy: CPU of a send", "us", |sample| sample.forwarded.as_ref()?.cpu_micros),
     ("resident memory afterwards", "MiB", |sample| Some(sample.memory_mib)),
@@ -139,9 +139,9 @@ fn main() {
     let samples = if arguments.rounds > 0 { compare(&arguments) } else { Vec::new() };
     let idle = [(false, false), (false, true), (true, false), (true, true)]
         .map(|(is_tls, are_consumers)| idle::measure(&arguments.server, arguments.clients, is_tls, are_consumers));
-    let page = page(&samples, &idle);
-    println!("{page}");
-    let folder = match arguments.quick || samples.is_empty() {
+    let document = render_markdown(&samples, &idle);
+    println!("{document}");
+    let dir = match arguments.quick || samples.is_empty() {
         true => Path::new(env!("CARGO_TARGET_TMPDIR")).join("proxy"),
         false => {
             let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
@@ -149,21 +149,21 @@ fn main() {
             docs.join("bench")
         }
     };
-    publish(&folder, "proxy.md", &page);
-    publish(&folder, "proxy.json", &format!("{:#}\n", serde_json::json!({ "samples": samples, "idle": idle })));
+    publish(&dir, "proxy.md", &document);
+    publish(&dir, "proxy.json", &format!("{:#}\n", serde_json::json!({ "samples": samples, "idle": idle })));
 }
 
 fn compare(arguments: &Arguments) -> Vec<Sample> {
     let class_path = harness::process::class_path_of("benches/proxy/java", "bench-proxy-java");
-    let (ours, java) = (Server::ours(&arguments.server, ""), Server::java(&arguments.server, &class_path));
-    let mut client = Client::start(&class_path, ours.directory());
-    let began = Instant::now();
-    while began.elapsed().as_secs_f64() < arguments.warmup {
+    let (native, java) = (Server::native(&arguments.server, ""), Server::java(&arguments.server, &class_path));
+    let mut client = Client::start(&class_path, native.directory());
+    let started_at = Instant::now();
+    while started_at.elapsed().as_secs_f64() < arguments.warmup {
         client.run(&java, "send", &java.grpc, 6.0, 0);
         client.run(&java, "receive", &java.grpc, 6.0, 0);
         client.run(&java, "remoting", &java.namesrv, 1.0, 0);
     }
-    let mut turn = |server: &Server, seconds, attempts| Sample {
+    let mut measure_server = |server: &Server, seconds, attempts| Sample {
         kind: server.kind,
         load_average: machine::load_average(),
         send: client.run(server, "send", &server.grpc, seconds, 0),
@@ -176,41 +176,41 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
         memory_mib: server.memory_mib(),
     };
     // The clients connect.
-    turn(&ours, 1.0, 1);
-    turn(&java, 1.0, 1);
-    let turns = (0..arguments.rounds).flat_map(|_| [(&ours, &java), (&java, &ours)]);
-    turns
+    measure_server(&native, 1.0, 1);
+    measure_server(&java, 1.0, 1);
+    let runs = (0..arguments.rounds).flat_map(|_| [(&native, &java), (&java, &native)]);
+    runs
         .map(|(server, other)| {
             other.paused(|| {
                 // What has come due while it was stopped is not counted.
-                turn(server, 1.0, 1);
-                turn(server, arguments.seconds, ATTEMPTS_MAX)
+                measure_server(server, 1.0, 1);
+                measure_server(server, arguments.seconds, ATTEMPTS_MAX)
             })
         })
         .collect()
 }
 
 fn table(samples: &[Sample]) -> Table<Kind> {
-    Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, FIGURES)
+    Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, METRICS)
 }
 
 fn summary(table: &Table<Kind>) -> String {
-    let more = |kind| show(table.median(SEND, kind).unwrap() - table.median(DIRECT, kind).unwrap());
-    let [ours, java] = [Kind::Ours, Kind::Java].map(more);
+    let grpc_overhead = |kind| format_number(table.median(SEND, kind).unwrap() - table.median(DIRECT, kind).unwrap());
+    let [native, java] = [Kind::Ours, Kind::Java].map(grpc_overhead);
     let mut text = format!(
         "{PROXY_SECTION}\nWritten by `cargo bench --bench proxy`: [load, machine and all figures](bench/proxy.md). \
-         A send over gRPC costs the server {ours} us more than one over remoting, and Java's {java} us more.\n\n\
+         A send over gRPC costs the server {native} us more than one over remoting, and Java's {java} us more.\n\n\
          | share of Java's | at most | measured | reached |\n|---|---|---|---|\n"
     );
     for (name, bound) in GOALS {
         let share = table.ratio(name, Kind::Ours, Kind::Java).unwrap();
         let reached = if share <= bound { "yes" } else { "**no**" };
-        let _ = writeln!(text, "| {name} | {bound} | {} | {reached} |", show(share));
+        let _ = writeln!(text, "| {name} | {bound} | {} | {reached} |", format_number(share));
     }
     text
 }
 
-const COMPARED: &str = "
+const COMPARISON_INTRODUCTION: &str = "
 ## Beside Java's
 
 A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns while the other is stopped. The stock Java clients run on the same machine:
@@ -221,7 +221,7 @@ Medians of the rounds.
 
 ";
 
-const IDLE: &str = "
+const IDLE_INTRODUCTION: &str = "
 ## Idle clients
 
 Each is a connection with an open stream of telemetry on which settings were exchanged, after enough heartbeats to fill its buffers.
@@ -232,18 +232,18 @@ Memory is what is resident of a process with a Proxy and one broker, without the
 |---|---|---|---|
 ";
 
-fn page(samples: &[Sample], idle: &[idle::Idle]) -> String {
+fn render_markdown(samples: &[Sample], idle: &[idle::Idle]) -> String {
     let (command, machine) = (machine::command("proxy"), Machine::now().line());
     let mut text =
         format!("# What the Proxy costs\n\nWritten by `{command}`. [Raw figures](proxy.json).\n{machine}.\n");
     if !samples.is_empty() {
-        text += COMPARED;
+        text += COMPARISON_INTRODUCTION;
         text += &table(samples).markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));
     }
-    text += IDLE;
+    text += IDLE_INTRODUCTION;
     for idle in idle {
-        let each = (idle.after_mib - idle.before_mib) * 1024.0 / f64::from(idle.clients);
-        let cells = [idle.before_mib, idle.after_mib, each].map(show).join(" | ");
+        let kib_per_client = (idle.after_mib - idle.before_mib) * 1024.0 / f64::from(idle.clients);
+        let cells = [idle.before_mib, idle.after_mib, kib_per_client].map(format_number).join(" | ");
         let kind = if idle.are_consumers { "consumers" } else { "producers" };
         let _ = writeln!(
             text,

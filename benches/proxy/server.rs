@@ -29,53 +29,53 @@ pub struct Server {
     pub remoting: String,
     process: Process,
     _namesrv: Process,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Server {
     /// With more lines of `[proxy]`.
-    pub fn ours(program: &Path, keys: &str) -> Server {
-        Server::start(Kind::Ours, program, |folder, namesrv, [grpc, remoting]| {
-            let container = deployment::container(free_port(), namesrv, &[folder.join("broker.conf")], None);
-            let toml = format!("{container}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
-            run(program, folder, "server", &toml)
+    pub fn native(program: &Path, extra_config: &str) -> Server {
+        Server::start(Kind::Ours, program, |dir, namesrv, [grpc, remoting]| {
+            let container = deployment::container(free_port(), namesrv, &[dir.join("broker.conf")], None);
+            let toml = format!("{container}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{extra_config}");
+            run(program, dir, "server", &toml)
         })
     }
 
     pub fn java(program: &Path, class_path: &str) -> Server {
         // The client's jar has the protocol's classes too, built on a protobuf of its own.
         let jars: Vec<&str> = class_path.split(':').filter(|jar| !jar.contains("rocketmq-client-java")).collect();
-        Server::start(Kind::Java, program, |folder, namesrv, [grpc, remoting]| {
-            let keys =
+        Server::start(Kind::Java, program, |dir, namesrv, [grpc, remoting]| {
+            let extra_config =
                 serde_json::json!({ "grpcServerPort": grpc, "remotingListenPort": remoting, "namesrvAddr": namesrv });
-            fs::write(folder.join("rmq-proxy.json"), keys.to_string()).unwrap();
+            fs::write(dir.join("rmq-proxy.json"), extra_config.to_string()).unwrap();
             let mut java = Command::new("java");
             java.args(["-Duser.home=.", "-cp", &jars.join(":"), "org.apache.rocketmq.proxy.ProxyStartup"]);
-            java.args(["-pm", "local", "-n", namesrv, "-bc", "broker.conf", "-pc"]).arg(folder.join("rmq-proxy.json"));
-            java.env("ROCKETMQ_HOME", folder);
-            Process::start("server", folder, java)
+            java.args(["-pm", "local", "-n", namesrv, "-bc", "broker.conf", "-pc"]).arg(dir.join("rmq-proxy.json"));
+            java.env("ROCKETMQ_HOME", dir);
+            Process::start("server", dir, java)
         })
     }
 
     fn start(kind: Kind, program: &Path, server: impl FnOnce(&Path, &str, [u16; 2]) -> Process) -> Server {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let (path, ports) = (folder.path(), [(); 4].map(|()| free_port()));
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (path, ports) = (dir.path(), [(); 4].map(|()| free_port()));
         let [namesrv, broker, grpc, remoting] = ports.map(|port| format!("127.0.0.1:{port}"));
         let mut name_server = run(program, path, "namesrv", &deployment::namesrv(free_port(), ports[0], path));
         await_port(&namesrv, &mut name_server);
         let store = path.join("store");
         let conf =
-            deployment::Broker { name: "broker-a", id: 0, port: ports[1], namesrv: &namesrv, store: &store, more: "" };
+            deployment::Broker { name: "broker-a", id: 0, port: ports[1], namesrv: &namesrv, store: &store, extra_lines: "" };
         fs::write(path.join("broker.conf"), conf.conf()).unwrap();
         let mut process = server(path, &namesrv, [ports[2], ports[3]]);
         await_port(&broker, &mut process);
         await_port(&grpc, &mut process);
         tokio::runtime::Runtime::new().unwrap().block_on(prepare(&broker, &namesrv));
-        Server { kind, namesrv, grpc, remoting, process, _namesrv: name_server, folder }
+        Server { kind, namesrv, grpc, remoting, process, _namesrv: name_server, dir }
     }
 
     pub fn directory(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Stops it while another one is measured.
@@ -95,12 +95,12 @@ impl Server {
     }
 }
 
-fn run(program: &Path, folder: &Path, name: &str, toml: &str) -> Process {
-    let file = folder.join(format!("{name}.toml"));
+fn run(program: &Path, dir: &Path, name: &str, toml: &str) -> Process {
+    let file = dir.join(format!("{name}.toml"));
     fs::write(&file, toml).unwrap();
     let mut command = Command::new(program);
     command.args(["run", "-c"]).arg(file).env("RUST_LOG", "warn");
-    Process::start(name, folder, command)
+    Process::start(name, dir, command)
 }
 
 fn await_port(address: &str, process: &mut Process) {

@@ -55,7 +55,7 @@ fn main() {
         }
     }
     let report = Report::new(&arguments, &kinds, samples);
-    println!("{}", page::text(&report));
+    println!("{}", page::render(&report));
     page::write(&report, &settings.out("replication"));
 }
 

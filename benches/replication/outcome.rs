@@ -42,7 +42,7 @@ pub struct Report {
 
 pub const THROUGHPUT: &str = "saturated: throughput";
 
-const FIGURES: [Figure<Sample, f64>; 25] = [
+const METRICS: [Figure<Sample, f64>; 25] = [
     (THROUGHPUT, "messages/s", |sample| sample.saturated.messages_per_s),
     ("saturated: server CPU", "us/message", |sample| sample.saturated.cpu_us_per_message),
     ("saturated: p99", "us", |sample| sample.saturated.p99_us),
@@ -83,7 +83,7 @@ impl Report {
             rounds: arguments.settings.rounds,
             seconds: arguments.settings.seconds,
             rate: arguments.rate,
-            table: Table::new(kinds, &samples, |sample| sample.kind, &FIGURES),
+            table: Table::new(kinds, &samples, |sample| sample.kind, &METRICS),
             samples,
         }
     }

@@ -3,15 +3,15 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::harness::chart::{LESS, MORE, Picture, marks};
+use crate::harness::chart::{LESS_IS_BETTER, MORE_IS_BETTER, Chart, default_legend};
 use crate::harness::deployment::Kind;
 use crate::harness::figures::publish;
 use crate::outcome::{Report, THROUGHPUT};
 
 /// Throughput of a SYNC_MASTER as a multiple of Java's.
-const GOAL: f64 = 5.0;
+const THROUGHPUT_GOAL: f64 = 5.0;
 
-const ABOUT: &str = "\
+const INTRODUCTION: &str = "\
 # What a copy costs and how late it is
 
 Written by `cargo bench --bench replication`. [Raw figures](bench/replication.json): every run.
@@ -30,38 +30,38 @@ and slave together, from /proc.
 
 /// Figures in the picture.
 const PANELS: [(&str, &str); 9] = [
-    (THROUGHPUT, MORE),
-    ("saturated: server CPU", LESS),
-    ("16 producers: throughput", MORE),
-    ("16 producers: server CPU", LESS),
-    ("16 producers: p99", LESS),
-    ("on both: p99", LESS),
-    ("difference: p99", LESS),
-    ("fixed rate, ASYNC_MASTER: server CPU", LESS),
-    ("after load: memory (RSS)", LESS),
+    (THROUGHPUT, MORE_IS_BETTER),
+    ("saturated: server CPU", LESS_IS_BETTER),
+    ("16 producers: throughput", MORE_IS_BETTER),
+    ("16 producers: server CPU", LESS_IS_BETTER),
+    ("16 producers: p99", LESS_IS_BETTER),
+    ("on both: p99", LESS_IS_BETTER),
+    ("difference: p99", LESS_IS_BETTER),
+    ("fixed rate, ASYNC_MASTER: server CPU", LESS_IS_BETTER),
+    ("after load: memory (RSS)", LESS_IS_BETTER),
 ];
 
 /// The page.
-pub fn text(report: &Report) -> String {
-    let mut page = format!(
-        "{ABOUT}\n{}; {} rounds of {} s, {} messages/s at the fixed rate.\n\n",
+pub fn render(report: &Report) -> String {
+    let mut document = format!(
+        "{INTRODUCTION}\n{}; {} rounds of {} s, {} messages/s at the fixed rate.\n\n",
         report.machine.line(),
         report.rounds,
         report.seconds,
         report.rate
     );
-    let shared = Some((Kind::OneContainer, Kind::Processes));
-    page += &report.table.markdown(|kind| kind.name().to_owned(), shared);
-    for (ours, java) in PAIRS {
-        let Some(ratio) = report.table.ratio(THROUGHPUT, ours, java) else { continue };
-        let verdict = if ratio >= GOAL { "reached" } else { "missed" };
-        let (ours, java) = (ours.name(), java.name());
+    let ratio_columns = Some((Kind::OneContainer, Kind::Processes));
+    document += &report.table.markdown(|kind| kind.name().to_owned(), ratio_columns);
+    for (native, java) in PAIRS {
+        let Some(ratio) = report.table.ratio(THROUGHPUT, native, java) else { continue };
+        let status = if ratio >= THROUGHPUT_GOAL { "reached" } else { "missed" };
+        let (native, java) = (native.name(), java.name());
         let _ = writeln!(
-            page,
-            "\nThroughput of a saturated SYNC_MASTER, {ours} against {java}: {ratio:.2} times (goal: at least {GOAL}), {verdict}."
+            document,
+            "\nThroughput of a saturated SYNC_MASTER, {native} against {java}: {ratio:.2} times (goal: at least {THROUGHPUT_GOAL}), {status}."
         );
     }
-    page + "\n![Replication](bench/replication.svg)\n"
+    document + "\n![Replication](bench/replication.svg)\n"
 }
 
 /// What is compared with what.
@@ -69,15 +69,15 @@ const PAIRS: [(Kind, Kind); 2] = [(Kind::OneContainer, Kind::JavaContainer), (Ki
 
 /// Page, picture and raw figures.
 pub fn write(report: &Report, out: &Path) {
-    publish(out, "replication.md", &text(report));
+    publish(out, "replication.md", &render(report));
     publish(out, "bench/replication.json", &(serde_json::to_string_pretty(report).unwrap() + "\n"));
-    publish(out, "bench/replication.svg", &picture(report).svg());
+    publish(out, "bench/replication.svg", &chart(report).svg());
 }
 
-fn picture(report: &Report) -> Picture {
-    Picture {
+fn chart(report: &Report) -> Chart {
+    Chart {
         title: format!("A master and its slave, 1 KiB sends, fixed rate {}/s", report.rate),
-        legend: marks(report.table.deployments.iter().map(|kind| kind.name())),
+        legend: default_legend(report.table.deployments.iter().map(|kind| kind.name())),
         panels: report.table.panels(&PANELS),
         source: report.machine.line(),
     }

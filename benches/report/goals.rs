@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::harness::deployment::Kind;
 use crate::results::Results;
-use crate::rows::Hog;
+use crate::rows::HeavyLoad;
 use crate::scale;
 
 /// One goal.
@@ -16,7 +16,7 @@ pub struct Goal {
     /// `None` when a row it needs was not measured.
     pub measured: Option<f64>,
     /// What the floor gets where ours is compared with Java: if it misses the bound too, no server reaches it on this machine.
-    pub floor: Option<f64>,
+    pub baseline: Option<f64>,
 }
 
 /// Which side of the number is good.
@@ -40,14 +40,14 @@ use Kind::{Floor, JavaContainer, OneContainer, Processes};
 
 impl Goal {
     fn new(text: &str, unit: &'static str, bound: Bound, measured: Option<f64>) -> Goal {
-        Goal { text: text.to_owned(), unit, bound, measured, floor: None }
+        Goal { text: text.to_owned(), unit, bound, measured, baseline: None }
     }
 
     /// A share of Java's figure.
-    fn of_java(results: &Results, text: &str, bound: f64, (row, figure): (&str, &str)) -> Goal {
-        let share = |kind| results.ratio(row, figure, kind, JavaContainer);
+    fn relative_to_java(results: &Results, text: &str, bound: f64, (row, metric): (&str, &str)) -> Goal {
+        let share = |kind| results.ratio(row, metric, kind, JavaContainer);
         let text = format!("{text}: share of Java's");
-        Goal { floor: share(Floor), ..Goal::new(&text, "", AtMost(bound), share(OneContainer)) }
+        Goal { baseline: share(Floor), ..Goal::new(&text, "", AtMost(bound), share(OneContainer)) }
     }
 
     pub fn is_reached(&self) -> Option<bool> {
@@ -55,8 +55,8 @@ impl Goal {
     }
 
     /// Whether the floor misses it too.
-    pub fn is_below_the_floor(&self) -> bool {
-        self.floor.is_some_and(|floor| !self.bound.holds(floor))
+    pub fn is_missed_by_baseline(&self) -> bool {
+        self.baseline.is_some_and(|baseline| !self.bound.holds(baseline))
     }
 
     /// The measured figure as a share of its bound.
@@ -76,10 +76,10 @@ pub fn all(results: &Results, out: &Path) -> Vec<Goal> {
     );
     [
         against_java(results),
-        against_the_floor(results),
+        against_baseline(results),
         latencies(results),
         idle(results),
-        sharing(results),
+        colocation(results),
         isolation(results),
         vec![topics],
     ]
@@ -94,11 +94,11 @@ fn against_java(results: &Results) -> Vec<Goal> {
         ("server CPU of an asynchronous 1 KiB send", 1.0 / 10.0, "send/async-flush/async/1KiB/x16"),
         ("server CPU of a consumed 1 KiB message", 1.0 / 4.0, "catch-up/1KiB"),
     ]
-    .map(|(text, bound, row)| Goal::of_java(results, text, bound, (row, "cpu_us")))
+    .map(|(text, bound, row)| Goal::relative_to_java(results, text, bound, (row, "cpu_us")))
     .into()
 }
 
-fn against_the_floor(results: &Results) -> Vec<Goal> {
+fn against_baseline(results: &Results) -> Vec<Goal> {
     let throughput = |row: &str| results.ratio(row, "per_s", OneContainer, Floor);
     let saturated = |flush: &str| throughput(&format!("send/{flush}/async/1KiB/x16"));
     vec![
@@ -119,10 +119,10 @@ fn latencies(results: &Results) -> Vec<Goal> {
     let goals = |(flush, rate): (&str, f64)| {
         let row = format!("rate/{flush}/{rate}");
         let sustained = results.median(&row, JavaContainer, "per_s").is_none_or(|per_s| per_s >= 0.98 * rate);
-        let goal = |name: &str, figure: &str, bound| {
+        let goal = |name: &str, metric: &str, bound| {
             let note = if sustained { "" } else { " (which Java did not sustain)" };
             let text = format!("{name} at {rate} messages/s, {flush}{note}");
-            Goal::of_java(results, &text, bound, (&row, figure))
+            Goal::relative_to_java(results, &text, bound, (&row, metric))
         };
         [goal("p99", "p99_us", 1.0 / 4.0), goal("p99.9", "p99_9_us", 1.0 / 8.0)]
     };
@@ -130,7 +130,7 @@ fn latencies(results: &Results) -> Vec<Goal> {
 }
 
 fn idle(results: &Results) -> Vec<Goal> {
-    let eight = |figure| results.median("brokers/8", OneContainer, figure);
+    let eight = |metric| results.median("brokers/8", OneContainer, metric);
     vec![
         Goal::new("8 idle brokers: memory", "MiB", AtMost(64.0), eight("idle_memory_mib")),
         Goal::new("8 idle brokers: threads", "", AtMost(32.0), eight("idle_threads")),
@@ -141,46 +141,46 @@ fn idle(results: &Results) -> Vec<Goal> {
 }
 
 /// The worst of 4 and 8 brokers counts.
-fn sharing(results: &Results) -> Vec<Goal> {
-    let ratios = |figure: &str| -> Vec<f64> {
+fn colocation(results: &Results) -> Vec<Goal> {
+    let ratios = |metric: &str| -> Vec<f64> {
         let rows = ["brokers/4", "brokers/8"].into_iter();
-        rows.filter_map(|row| results.ratio(row, figure, OneContainer, Processes)).collect()
+        rows.filter_map(|row| results.ratio(row, metric, OneContainer, Processes)).collect()
     };
-    let most = |what: &str, figure: &str| {
-        let text = format!("co-located, {what}: share of a process each");
-        Goal::new(&text, "", AtMost(1.0), ratios(figure).into_iter().reduce(f64::max))
+    let at_most = |label: &str, metric: &str| {
+        let text = format!("co-located, {label}: share of a process each");
+        Goal::new(&text, "", AtMost(1.0), ratios(metric).into_iter().reduce(f64::max))
     };
-    let least = |what: &str, figure: &str| {
-        let text = format!("co-located, {what}: share of a process each");
-        Goal::new(&text, "", AtLeast(1.0), ratios(figure).into_iter().reduce(f64::min))
+    let at_least = |label: &str, metric: &str| {
+        let text = format!("co-located, {label}: share of a process each");
+        Goal::new(&text, "", AtLeast(1.0), ratios(metric).into_iter().reduce(f64::min))
     };
     let loads = [("sync", "synchronous"), ("async", "saturated"), ("synced", "SYNC_FLUSH")];
-    let of_load = loads.into_iter().flat_map(|(prefix, load)| {
+    let load_goals = loads.into_iter().flat_map(|(prefix, load)| {
         [
-            most(&format!("{load}: server CPU"), &format!("{prefix}_cpu_us")),
-            least(&format!("{load}: messages/s"), &format!("{prefix}_per_s")),
-            most(&format!("{load}: p99"), &format!("{prefix}_p99_us")),
+            at_most(&format!("{load}: server CPU"), &format!("{prefix}_cpu_us")),
+            at_least(&format!("{load}: messages/s"), &format!("{prefix}_per_s")),
+            at_most(&format!("{load}: p99"), &format!("{prefix}_p99_us")),
         ]
     });
-    of_load
-        .chain([most("500 messages/s for each: p99", "rated_p99_us")])
+    load_goals
+        .chain([at_most("500 messages/s for each: p99", "rated_p99_us")])
         .chain([
-            most("SYNC_FLUSH: syncs of a message", "syncs_per_1000"),
-            most("memory after load", "loaded_memory_mib"),
+            at_most("SYNC_FLUSH: syncs of a message", "syncs_per_1000"),
+            at_most("memory after load", "loaded_memory_mib"),
         ])
         .collect()
 }
 
 fn isolation(results: &Results) -> Vec<Goal> {
-    let goal = |hog: Hog| {
-        let text = format!("neighbour's p99 while a broker is saturated by {}: multiple of its p99 alone", hog.name());
-        Goal::new(&text, "", AtMost(3.0), beside_to_alone(results, hog, OneContainer))
+    let goal = |heavy_load: HeavyLoad| {
+        let text = format!("neighbour's p99 while a broker is saturated by {}: multiple of its p99 alone", heavy_load.name());
+        Goal::new(&text, "", AtMost(3.0), neighbour_p99_ratio(results, heavy_load, OneContainer))
     };
-    Hog::ALL.map(goal).into()
+    HeavyLoad::ALL.map(goal).into()
 }
 
 /// p99 of the light load beside a hog, over that without.
-pub fn beside_to_alone(results: &Results, hog: Hog, kind: Kind) -> Option<f64> {
-    let of = |figure| results.median(hog.row(), kind, figure);
-    Some(of("beside_p99_us")? / of("alone_p99_us")?)
+pub fn neighbour_p99_ratio(results: &Results, heavy_load: HeavyLoad, kind: Kind) -> Option<f64> {
+    let median_of = |metric| results.median(heavy_load.row(), kind, metric);
+    Some(median_of("beside_p99_us")? / median_of("alone_p99_us")?)
 }

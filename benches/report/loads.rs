@@ -7,10 +7,10 @@ use crate::harness::deployment::Deployment;
 use crate::harness::generator::{Generator, Load, millis};
 
 /// A backlog that takes longer stays incomplete.
-const FILL_MAX: Duration = Duration::from_secs(300);
+const FILL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A load on one deployment.
-pub struct Client<'d> {
+pub struct LoadRunner<'d> {
     pub generator: &'d Path,
     pub deployment: &'d Deployment,
     /// Seconds that are not counted.
@@ -19,44 +19,44 @@ pub struct Client<'d> {
     pub seconds: f64,
 }
 
-impl Client<'_> {
+impl LoadRunner<'_> {
     /// Sends until the time is over.
-    pub fn send(&self, topic: &str, bytes: u32, connections: u32, more: &[String]) -> Option<Load> {
-        self.start_send(topic, bytes, connections, more).load()
+    pub fn send(&self, topic: &str, bytes: u32, connections: u32, extra_options: &[String]) -> Option<Load> {
+        self.start_send(topic, bytes, connections, extra_options).load()
     }
 
-    pub fn start_send(&self, topic: &str, bytes: u32, connections: u32, more: &[String]) -> Generator {
+    pub fn start_send(&self, topic: &str, bytes: u32, connections: u32, extra_options: &[String]) -> Generator {
         let mut options = self.options("send", topic, connections);
         options.extend(["--size".to_owned(), bytes.to_string()]);
-        options.extend_from_slice(more);
+        options.extend_from_slice(extra_options);
         // Several may run at once, each with a file of its own.
-        let name = format!("send-{topic}{}", more.concat());
+        let name = format!("send-{topic}{}", extra_options.concat());
         Generator::start(self.generator, self.deployment.directory(), &name, &options)
     }
 
     /// Sends a number of messages as fast as it goes, in batches; what is refused (Java answers SYSTEM_BUSY at times) is sent
     /// again. Returns how many are missing because time was over.
-    pub fn fill(&self, topic: &str, bytes: u32, messages: u64, more: &[String]) -> u64 {
-        self.fill_so(topic, bytes, messages, &[&["--batch", "32"].map(str::to_owned), more].concat())
+    pub fn fill(&self, topic: &str, bytes: u32, messages: u64, extra_options: &[String]) -> u64 {
+        self.fill_with_options(topic, bytes, messages, &[&["--batch", "32"].map(str::to_owned), extra_options].concat())
     }
 
     /// The same one by one, from many producers at once.
     pub fn fill_mixed(&self, topic: &str, bytes: u32, messages: u64) -> u64 {
-        self.fill_so(topic, bytes, messages, &["--mode", "async", "--inflight", "64"].map(str::to_owned))
+        self.fill_with_options(topic, bytes, messages, &["--mode", "async", "--inflight", "64"].map(str::to_owned))
     }
 
-    fn fill_so(&self, topic: &str, bytes: u32, messages: u64, how: &[String]) -> u64 {
-        let (began, mut missing) = (Instant::now(), messages);
-        while missing > 0 && began.elapsed() < FILL_MAX {
-            let client = Client { warmup: 0.0, seconds: FILL_MAX.as_secs_f64(), ..*self };
+    fn fill_with_options(&self, topic: &str, bytes: u32, messages: u64, send_options: &[String]) -> u64 {
+        let (started_at, mut missing) = (Instant::now(), messages);
+        while missing > 0 && started_at.elapsed() < FILL_TIMEOUT {
+            let client = LoadRunner { warmup: 0.0, seconds: FILL_TIMEOUT.as_secs_f64(), ..*self };
             let count = ["--messages", &missing.to_string()].map(str::to_owned);
-            let Some(load) = client.send(topic, bytes, 4, &[&count, how].concat()) else { break };
+            let Some(load) = client.send(topic, bytes, 4, &[&count, send_options].concat()) else { break };
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
             let stored = load.messages as u64;
             missing = missing.saturating_sub(stored);
         }
         if missing > 0 {
-            eprintln!("{topic}: {missing} of {messages} messages were not taken within {FILL_MAX:?}");
+            eprintln!("{topic}: {missing} of {messages} messages were not taken within {FILL_TIMEOUT:?}");
         }
         missing
     }
@@ -66,9 +66,9 @@ impl Client<'_> {
         self.start_drain(topic, group, &[]).load()
     }
 
-    pub fn start_drain(&self, topic: &str, group: &str, more: &[String]) -> Generator {
-        let client = Client { warmup: 0.0, seconds: 120.0, ..*self };
-        client.start_consume(topic, group, &[&["--drain".to_owned()], more].concat())
+    pub fn start_drain(&self, topic: &str, group: &str, extra_options: &[String]) -> Generator {
+        let client = LoadRunner { warmup: 0.0, seconds: 120.0, ..*self };
+        client.start_consume(topic, group, &[&["--drain".to_owned()], extra_options].concat())
     }
 
     /// Reads what comes from now on.
@@ -76,10 +76,10 @@ impl Client<'_> {
         self.start_consume(topic, group, &["--from".to_owned(), "last".to_owned()])
     }
 
-    fn start_consume(&self, topic: &str, group: &str, more: &[String]) -> Generator {
+    fn start_consume(&self, topic: &str, group: &str, extra_options: &[String]) -> Generator {
         let mut options = self.options("consume", topic, 4);
         options.extend(["--group".to_owned(), group.to_owned()]);
-        options.extend_from_slice(more);
+        options.extend_from_slice(extra_options);
         Generator::start(self.generator, self.deployment.directory(), &format!("consume-{topic}"), &options)
     }
 

@@ -44,16 +44,16 @@ use std::time::Instant;
 use clap::{Parser, Subcommand};
 
 use harness::deployment::{Group, Kind, Plan};
-use harness::figures::show;
+use harness::figures::format_number;
 use harness::process::java_class_path;
-use results::{Figures, Results, Run};
-use rows::{Hog, Work};
+use results::{MetricValues, Results, Run};
+use rows::{HeavyLoad, Scenario};
 
 /// Measures ours, Java's container and the floor; writes docs/benchmarks/performance.md
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<Subprogram>,
     /// Only rows whose names hold one of these texts, separated by ","
     #[arg(long, value_delimiter = ',', value_name = "TEXT")]
     rows: Vec<String>,
@@ -96,7 +96,7 @@ pub struct Arguments {
 }
 
 #[derive(Subcommand, Clone, Debug)]
-enum Other {
+enum Subprogram {
     Floor(floor::Arguments),
 }
 
@@ -137,42 +137,42 @@ impl Arguments {
 }
 
 /// A whole run: what was asked for, and what came out until now.
-struct Session {
+struct BenchRun {
     arguments: Arguments,
     java: Option<String>,
     results: Results,
 }
 
-impl Session {
+impl BenchRun {
     /// The kinds that this run measures out of those that have the row.
     fn kinds(&self, kinds: &[Kind]) -> Vec<Kind> {
         kinds.iter().copied().filter(|kind| *kind != Kind::JavaContainer || self.java.is_some()).collect()
     }
 
     /// Keeps a row, at once on disk too: a run that is broken off leaves what it has.
-    fn add(&mut self, work: Work, samples: BTreeMap<Kind, Vec<Figures>>) {
+    fn add(&mut self, work: Scenario, samples: BTreeMap<Kind, Vec<MetricValues>>) {
         let name = work.name();
         self.results.add(&name, samples);
         self.results.write(&self.arguments.out());
-        let shown = ["cpu_us", "per_s", "p99_us"].map(|figure| {
+        let shown = ["cpu_us", "per_s", "p99_us"].map(|metric| {
             let kinds = [Kind::OneContainer, Kind::JavaContainer, Kind::Floor];
-            let values = kinds.map(|kind| self.results.median(&name, kind, figure).map_or("-".into(), show));
-            format!("{figure} {}", values.join(" "))
+            let values = kinds.map(|kind| self.results.median(&name, kind, metric).map_or("-".into(), format_number));
+            format!("{metric} {}", values.join(" "))
         });
         eprintln!("{name:<36} {}", shown.join("  "));
     }
 
     /// A server that does not start, stop or answer must not end the run. What it left unmeasured is written down.
-    fn attempt<T>(&mut self, what: &str, work: impl FnOnce(&mut Session) -> T) -> Option<T> {
+    fn attempt<T>(&mut self, description: &str, work: impl FnOnce(&mut BenchRun) -> T) -> Option<T> {
         let result = catch_unwind(AssertUnwindSafe(|| work(self)));
-        result.map_err(|panic| self.failed(what, panic.as_ref())).ok()
+        result.map_err(|panic| self.record_failure(description, panic.as_ref())).ok()
     }
 
-    fn failed(&mut self, what: &str, panic: &(dyn Any + Send)) {
+    fn record_failure(&mut self, description: &str, panic: &(dyn Any + Send)) {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         let reason = text.and_then(|text| text.lines().next()).unwrap_or("unknown");
-        eprintln!("{what}: {reason}");
-        self.results.add_failure(format!("{what}: {reason}"));
+        eprintln!("{description}: {reason}");
+        self.results.add_failure(format!("{description}: {reason}"));
         self.results.write(&self.arguments.out());
     }
 
@@ -183,59 +183,59 @@ impl Session {
 
 fn main() {
     let mut arguments = Arguments::parse();
-    if let Some(Other::Floor(floor)) = &arguments.other {
-        floor::run(floor);
+    if let Some(Subprogram::Floor(baseline_arguments)) = &arguments.other {
+        floor::run(baseline_arguments);
     }
     if arguments.quick {
         arguments = Arguments { rounds: 1, seconds: 0.4, warmup: 0.2, ..arguments };
     }
-    let wanted: Vec<Work> = rows::all().into_iter().filter(|work| is_wanted(&arguments, *work)).collect();
+    let wanted: Vec<Scenario> = rows::all().into_iter().filter(|work| is_wanted(&arguments, *work)).collect();
     if arguments.list {
         return wanted.iter().for_each(|work| println!("{}", work.name()));
     }
     let out = arguments.out();
     let mut results = Results::read(&out);
     if !arguments.render {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let java = (!arguments.no_java).then(java_class_path);
         let command = std::env::args().skip(1).filter(|argument| argument != "--bench").collect::<Vec<_>>().join(" ");
         results.begin(Run::now(&arguments, &command));
-        let mut session = Session { arguments, java, results };
+        let mut session = BenchRun { arguments, java, results };
         measure(&mut session, &wanted);
         results = Results::read(&out);
-        eprintln!("{} rows in {:.1} minutes", wanted.len(), began.elapsed().as_secs_f64() / 60.0);
+        eprintln!("{} rows in {:.1} minutes", wanted.len(), started_at.elapsed().as_secs_f64() / 60.0);
     }
     page::write(&results, &out);
 }
 
 /// In phases, so that servers start as seldom as possible.
-fn measure(session: &mut Session, wanted: &[Work]) {
+fn measure(session: &mut BenchRun, wanted: &[Scenario]) {
     for sync_flush in [false, true] {
-        let on_peers: Vec<Work> = wanted.iter().copied().filter(|work| work.peers() == Some(sync_flush)).collect();
-        session.attempt("peers", |session| peers::measure(session, sync_flush, &on_peers));
+        let single_broker_rows: Vec<Scenario> = wanted.iter().copied().filter(|work| work.single_broker_sync_flush() == Some(sync_flush)).collect();
+        session.attempt("peers", |session| peers::measure(session, sync_flush, &single_broker_rows));
     }
     for work in wanted {
         match *work {
-            Work::Cold => {
+            Scenario::Cold => {
                 session.attempt(&work.name(), peers::cold);
             }
-            Work::Brokers { brokers } => fleet::brokers(session, brokers),
+            Scenario::Brokers { brokers } => fleet::brokers(session, brokers),
             _ => {}
         }
     }
-    let hogs: Vec<Hog> =
-        wanted.iter().filter_map(|work| if let Work::Neighbour { hog } = work { Some(*hog) } else { None }).collect();
-    neighbours::measure(session, &hogs);
+    let heavy_loads: Vec<HeavyLoad> =
+        wanted.iter().filter_map(|work| if let Scenario::Neighbour { heavy_load } = work { Some(*heavy_load) } else { None }).collect();
+    neighbours::measure(session, &heavy_loads);
     let millions: Vec<u64> = wanted
         .iter()
-        .filter_map(|work| if let Work::Start { millions } = work { Some(*millions) } else { None })
+        .filter_map(|work| if let Scenario::Start { millions } = work { Some(*millions) } else { None })
         .collect();
     restarts::measure(session, &millions);
 }
 
-fn is_wanted(arguments: &Arguments, work: Work) -> bool {
+fn is_wanted(arguments: &Arguments, work: Scenario) -> bool {
     let named = arguments.rows.iter().any(|text| work.name().contains(text.as_str()));
-    let small = !matches!(work, Work::Start { millions } if millions > if arguments.full { 50 } else { 10 });
+    let small = !matches!(work, Scenario::Start { millions } if millions > if arguments.full { 50 } else { 10 });
     let quick = !arguments.quick || work.is_quick();
     let detail = work.is_detail() && !arguments.full;
     if arguments.rows.is_empty() { small && quick && !detail } else { named && small }

@@ -9,88 +9,88 @@
 
 use std::collections::BTreeMap;
 
-use crate::Session;
+use crate::BenchRun;
 use crate::harness::deployment::{Deployment, Kind};
 use crate::harness::generator::{Generator, Load, until_steady};
-use crate::loads::Client;
-use crate::results::{Figures, figures};
-use crate::rows::{Hog, Mode, Work};
+use crate::loads::LoadRunner;
+use crate::results::{MetricValues, load_metrics};
+use crate::rows::{HeavyLoad, Mode, Scenario};
 
-const LIGHT: [&str; 6] = ["--mode", "async", "--inflight", "64", "--rate", "500"];
+const LIGHT_LOAD_OPTIONS: [&str; 6] = ["--mode", "async", "--inflight", "64", "--rate", "500"];
 /// The hog runs before the light load is counted, and after.
-const BEFORE_S: f64 = 0.4;
-const AFTER_S: f64 = 1.1;
+const HEAVY_LEAD_S: f64 = 0.4;
+const HEAVY_OVERRUN_S: f64 = 1.1;
 /// What cold readers have for one run: about as much as they read in it. Java reads at less than a third of our rate.
 const COLD_MESSAGES: u64 = 1 << 20;
 const COLD_MESSAGES_JAVA: u64 = 384 << 10;
 /// More than the three files that recovery reads, so that it does not read the backlog.
-const COLD_FILES: &str = "mappedFileSizeCommitLog=67108864\n";
+const SMALL_FILES_CONF: &str = "mappedFileSizeCommitLog=67108864\n";
 const LAST_FILES_BYTES: u64 = 256 << 20;
 
 /// A container of one kind with a broker for each hog.
-struct Neighbourhood<'s> {
-    session: &'s Session,
+struct NeighbourSetup<'s> {
+    session: &'s BenchRun,
     deployment: Deployment,
-    hogs: &'s [Hog],
+    heavy_loads: &'s [HeavyLoad],
 }
 
 /// All hogs in one container, one after the other. Cold readers come first, because loads of sends give full files back.
-pub fn measure(session: &mut Session, hogs: &[Hog]) {
-    let mut hogs = hogs.to_vec();
-    hogs.sort_by_key(|hog| *hog != Hog::ColdReaders);
-    let mut samples: BTreeMap<Hog, BTreeMap<Kind, Vec<Figures>>> = BTreeMap::new();
+pub fn measure(session: &mut BenchRun, heavy_loads: &[HeavyLoad]) {
+    let mut heavy_loads = heavy_loads.to_vec();
+    heavy_loads.sort_by_key(|heavy_load| *heavy_load != HeavyLoad::ColdReaders);
+    let mut samples: BTreeMap<HeavyLoad, BTreeMap<Kind, Vec<MetricValues>>> = BTreeMap::new();
     for kind in session.kinds(&[Kind::OneContainer, Kind::Processes, Kind::JavaContainer]) {
         // No goal is read from Java's cold readers, and its brokers would be stopped and started for them.
-        let skipped = |hog: Hog| kind == Kind::JavaContainer && hog == Hog::ColdReaders && !session.arguments.full;
-        let hogs: Vec<Hog> = hogs.iter().copied().filter(|hog| !skipped(*hog)).collect();
-        if hogs.is_empty() {
+        let skipped = |heavy_load: HeavyLoad| kind == Kind::JavaContainer && heavy_load == HeavyLoad::ColdReaders && !session.arguments.full;
+        let heavy_loads: Vec<HeavyLoad> = heavy_loads.iter().copied().filter(|heavy_load| !skipped(*heavy_load)).collect();
+        if heavy_loads.is_empty() {
             continue;
         }
         eprintln!("neighbours: {}", kind.name());
         let measured = session.attempt(&format!("neighbours, {}", kind.name()), |session| {
-            let neighbourhood = Neighbourhood::start(session, kind, &hogs);
-            let rounds = |hog| (0..session.arguments.rounds).map(move |round| (hog, round));
-            let runs = hogs.iter().flat_map(|hog| rounds(*hog));
-            runs.map(|(hog, round)| (hog, neighbourhood.round(hog, round))).collect::<Vec<_>>()
+            let setup = NeighbourSetup::start(session, kind, &heavy_loads);
+            let rounds = |heavy_load| (0..session.arguments.rounds).map(move |round| (heavy_load, round));
+            let runs = heavy_loads.iter().flat_map(|heavy_load| rounds(*heavy_load));
+            runs.map(|(heavy_load, round)| (heavy_load, setup.round(heavy_load, round))).collect::<Vec<_>>()
         });
-        for (hog, sample) in measured.unwrap_or_default() {
-            samples.entry(hog).or_default().entry(kind).or_default().push(sample);
+        for (heavy_load, sample) in measured.unwrap_or_default() {
+            samples.entry(heavy_load).or_default().entry(kind).or_default().push(sample);
         }
     }
-    for (hog, samples) in samples {
-        session.add(Work::Neighbour { hog }, samples);
+    for (heavy_load, samples) in samples {
+        session.add(Scenario::Neighbour { heavy_load }, samples);
     }
 }
 
-impl<'s> Neighbourhood<'s> {
-    fn start(session: &'s Session, kind: Kind, hogs: &'s [Hog]) -> Neighbourhood<'s> {
-        let lines = |broker: usize| match broker.checked_sub(1).map(|index| hogs[index]) {
-            Some(Hog::SyncFlush) => "flushDiskType=SYNC_FLUSH\n".to_owned(),
-            Some(Hog::ColdReaders) => COLD_FILES.to_owned(),
-            Some(Hog::Producers) | None => String::new(),
+impl<'s> NeighbourSetup<'s> {
+    fn start(session: &'s BenchRun, kind: Kind, heavy_loads: &'s [HeavyLoad]) -> NeighbourSetup<'s> {
+        let lines = |broker: usize| match broker.checked_sub(1).map(|index| heavy_loads[index]) {
+            Some(HeavyLoad::SyncFlush) => "flushDiskType=SYNC_FLUSH\n".to_owned(),
+            Some(HeavyLoad::ColdReaders) => SMALL_FILES_CONF.to_owned(),
+            Some(HeavyLoad::Producers) | None => String::new(),
         };
-        let deployment = Deployment::start_each(&session.plan(kind, hogs.len() + 1), lines);
-        let mut neighbourhood = Neighbourhood { session, deployment, hogs };
-        if hogs.contains(&Hog::ColdReaders) {
-            neighbourhood.fill_and_forget();
+        let deployment = Deployment::start_each(&session.plan(kind, heavy_loads.len() + 1), lines);
+        let mut setup = NeighbourSetup { session, deployment, heavy_loads };
+        if heavy_loads.contains(&HeavyLoad::ColdReaders) {
+            setup.fill_and_drop_page_cache();
         }
         let generator = session.arguments.generator();
         if kind == Kind::JavaContainer && !session.arguments.quick {
-            until_steady(&generator, &neighbourhood.deployment, "warm-up");
+            until_steady(&generator, &setup.deployment, "warm-up");
         } else {
-            neighbourhood.client(&generator, 1.0).send("warm-up", 1024, 16, &[]);
+            setup.client(&generator, 1.0).send("warm-up", 1024, 16, &[]);
         }
-        neighbourhood
+        setup
     }
 
     /// Java's pages are mapped and leave the cache only with the process.
-    fn fill_and_forget(&mut self) {
+    fn fill_and_drop_page_cache(&mut self) {
         let generator = self.session.arguments.generator();
         let client = self.client(&generator, 0.0);
         for round in 0..self.session.arguments.rounds {
-            client.fill(&cold_topic(round), 1024, self.backlog(), &self.at(Hog::ColdReaders));
+            client.fill(&cold_topic(round), 1024, self.backlog(), &self.broker_option(HeavyLoad::ColdReaders));
         }
-        client.fill("last", 16 * 1024, LAST_FILES_BYTES / (16 * 1024), &self.at(Hog::ColdReaders));
+        client.fill("last", 16 * 1024, LAST_FILES_BYTES / (16 * 1024), &self.broker_option(HeavyLoad::ColdReaders));
         self.deployment.stop_brokers();
         self.deployment.drop_page_cache();
         self.deployment.start_brokers();
@@ -103,47 +103,47 @@ impl<'s> Neighbourhood<'s> {
     }
 
     /// The light load alone, then beside the hog.
-    fn round(&self, hog: Hog, round: usize) -> Figures {
+    fn round(&self, heavy_load: HeavyLoad, round: usize) -> MetricValues {
         let arguments = &self.session.arguments;
         let generator = arguments.generator();
-        let light = [vec!["--broker".to_owned(), "broker-0".to_owned()], LIGHT.map(str::to_owned).into()].concat();
+        let light = [vec!["--broker".to_owned(), "broker-0".to_owned()], LIGHT_LOAD_OPTIONS.map(str::to_owned).into()].concat();
         let seconds = arguments.seconds * 3.0;
-        let client = Client { warmup: arguments.warmup, ..self.client(&generator, seconds) };
+        let client = LoadRunner { warmup: arguments.warmup, ..self.client(&generator, seconds) };
         let alone = client.send("light", 1024, 4, &light);
-        let heavy = self.start_hog(hog, round, &client);
-        let beside = Client { warmup: arguments.warmup + BEFORE_S, ..client }.send("light", 1024, 4, &light);
+        let heavy = self.start_heavy_load(heavy_load, round, &client);
+        let beside = LoadRunner { warmup: arguments.warmup + HEAVY_LEAD_S, ..client }.send("light", 1024, 4, &light);
         let heavy = heavy.load();
-        if hog != Hog::ColdReaders {
+        if heavy_load != HeavyLoad::ColdReaders {
             self.deployment.discard_full_files();
         }
-        let mut sample = figures("alone_", alone.as_ref());
-        sample.extend(figures("beside_", beside.as_ref()));
-        sample.extend(figures("hog_", heavy.as_ref()));
+        let mut sample = load_metrics("alone_", alone.as_ref());
+        sample.extend(load_metrics("beside_", beside.as_ref()));
+        sample.extend(load_metrics("hog_", heavy.as_ref()));
         sample.extend(heavy.map(|heavy: Load| ("hog_s".to_owned(), heavy.messages / heavy.messages_per_s)));
         sample
     }
 
-    fn start_hog(&self, hog: Hog, round: usize, light: &Client<'_>) -> Generator {
-        let client = Client { seconds: light.seconds + BEFORE_S + AFTER_S, ..*light };
-        let producers = || [self.at(hog), Mode::Async.options(16)].concat();
-        match hog {
-            Hog::Producers | Hog::SyncFlush => {
-                client.start_send(&format!("heavy-{}", self.broker(hog)), 1024, 16, &producers())
+    fn start_heavy_load(&self, heavy_load: HeavyLoad, round: usize, light: &LoadRunner<'_>) -> Generator {
+        let client = LoadRunner { seconds: light.seconds + HEAVY_LEAD_S + HEAVY_OVERRUN_S, ..*light };
+        let producers = || [self.broker_option(heavy_load), Mode::Async.options(16)].concat();
+        match heavy_load {
+            HeavyLoad::Producers | HeavyLoad::SyncFlush => {
+                client.start_send(&format!("heavy-{}", self.broker(heavy_load)), 1024, 16, &producers())
             }
-            Hog::ColdReaders => client.start_drain(&cold_topic(round), "cold", &self.at(hog)),
+            HeavyLoad::ColdReaders => client.start_drain(&cold_topic(round), "cold", &self.broker_option(heavy_load)),
         }
     }
 
-    fn at(&self, hog: Hog) -> Vec<String> {
-        vec!["--broker".to_owned(), format!("broker-{}", self.broker(hog))]
+    fn broker_option(&self, heavy_load: HeavyLoad) -> Vec<String> {
+        vec!["--broker".to_owned(), format!("broker-{}", self.broker(heavy_load))]
     }
 
-    fn broker(&self, hog: Hog) -> usize {
-        1 + self.hogs.iter().position(|known| *known == hog).unwrap()
+    fn broker(&self, heavy_load: HeavyLoad) -> usize {
+        1 + self.heavy_loads.iter().position(|known| *known == heavy_load).unwrap()
     }
 
-    fn client<'c>(&'c self, generator: &'c std::path::Path, seconds: f64) -> Client<'c> {
-        Client { generator, deployment: &self.deployment, warmup: 0.0, seconds }
+    fn client<'c>(&'c self, generator: &'c std::path::Path, seconds: f64) -> LoadRunner<'c> {
+        LoadRunner { generator, deployment: &self.deployment, warmup: 0.0, seconds }
     }
 }
 

@@ -4,17 +4,17 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::goals::{self, Bound, Goal};
-use crate::harness::chart::{LESS, MORE, Panel, Picture, marks};
+use crate::harness::chart::{LESS_IS_BETTER, MORE_IS_BETTER, BarPanel, Chart, default_legend};
 use crate::harness::deployment::Kind;
-use crate::harness::figures::{performance_page, publish, show};
+use crate::harness::figures::{performance_page, publish, format_number};
 use crate::results::Results;
-use crate::rows::{self, Hog, Mode, Work};
+use crate::rows::{self, HeavyLoad, Mode, Scenario};
 
-const PEERS: [Kind; 3] = [Kind::OneContainer, Kind::JavaContainer, Kind::Floor];
-const READERS: [Kind; 2] = [Kind::OneContainer, Kind::JavaContainer];
-const FLEETS: [Kind; 3] = [Kind::OneContainer, Kind::Processes, Kind::JavaContainer];
+const SEND_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::JavaContainer, Kind::Floor];
+const READ_KINDS: [Kind; 2] = [Kind::OneContainer, Kind::JavaContainer];
+const MULTI_BROKER_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::Processes, Kind::JavaContainer];
 
-const ABOUT: &str = "\
+const INTRODUCTION: &str = "\
 # Performance
 
 Written by `cargo bench --bench report`, which measures everything here again; what the figures mean and what was tried stands in
@@ -32,10 +32,10 @@ least. Memory is what the processes need together: pages that they share count o
 
 /// Writes the page and the pictures.
 pub fn write(results: &Results, out: &Path) {
-    let mut page = ABOUT.to_owned();
+    let mut document = INTRODUCTION.to_owned();
     for (index, run) in results.runs.iter().enumerate() {
         let _ = writeln!(
-            page,
+            document,
             "\nRun {}: {}; {} rounds of {} s; load average before {}; `report {}`.",
             index + 1,
             run.machine.line(),
@@ -45,31 +45,31 @@ pub fn write(results: &Results, out: &Path) {
             run.command
         );
         for failure in &run.failures {
-            let _ = writeln!(page, "Not measured: {failure}.");
+            let _ = writeln!(document, "Not measured: {failure}.");
         }
     }
-    page += &goal_table(results, out);
-    page += "\n## Pictures\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
+    document += &goal_table(results, out);
+    document += "\n## Pictures\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
              ![Latency at fixed rates](bench/performance-latency.svg)\n\n![Eight brokers](bench/performance-brokers.svg)\n";
-    page += &sends(results);
-    page += &reads(results);
-    page += &fleet(results);
-    page += &starts(results);
-    page += &performance_page(out).1;
+    document += &send_section(results);
+    document += &read_section(results);
+    document += &multi_broker_section(results);
+    document += &restart_section(results);
+    document += &performance_page(out).1;
     let write = |name: &str, content: &str| publish(out, name, content);
-    write("performance.md", &page);
-    write("bench/performance-cpu.svg", &cpu_picture(results));
-    write("bench/performance-latency.svg", &latency_picture(results));
-    write("bench/performance-brokers.svg", &fleet_picture(results));
+    write("performance.md", &document);
+    write("bench/performance-cpu.svg", &cpu_chart(results));
+    write("bench/performance-latency.svg", &latency_chart(results));
+    write("bench/performance-brokers.svg", &multi_broker_chart(results));
 }
 
 /// Markdown; nothing when no row has a figure.
-fn table(title: &str, head: &[&str], rows: Vec<Vec<String>>) -> String {
+fn table(title: &str, header: &[&str], rows: Vec<Vec<String>>) -> String {
     let rows: Vec<Vec<String>> = rows.into_iter().filter(|row| row[1..].iter().any(|cell| cell != "-")).collect();
     if rows.is_empty() {
         return String::new();
     }
-    let mut text = format!("\n### {title}\n\n| {} |\n|{}\n", head.join(" | "), "---|".repeat(head.len()));
+    let mut text = format!("\n### {title}\n\n| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
     for row in rows {
         let _ = writeln!(text, "| {} |", row.join(" | "));
     }
@@ -77,14 +77,14 @@ fn table(title: &str, head: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 fn cell(value: Option<f64>) -> String {
-    value.map_or_else(|| "-".to_owned(), show)
+    value.map_or_else(|| "-".to_owned(), format_number)
 }
 
 fn goal_table(results: &Results, out: &Path) -> String {
     let mut text =
         "\n## Goals\n\n| goal | bound | measured | measured / bound | reached | the floor |\n|---|---|---|---|---|---|\n".to_owned();
     for goal in goals::all(results, out) {
-        let Goal { text: name, unit, bound, measured, floor } = &goal;
+        let Goal { text: name, unit, bound, measured, baseline } = &goal;
         let bound = match bound {
             Bound::AtMost(bound) => format!("at most {bound}"),
             Bound::AtLeast(bound) => format!("at least {bound}"),
@@ -93,17 +93,17 @@ fn goal_table(results: &Results, out: &Path) -> String {
             measured.map_or_else(|| "-".to_owned(), |value| format!("{value:.3} {unit}").trim_end().to_owned());
         let reached = match goal.is_reached() {
             Some(true) => "yes",
-            Some(false) if goal.is_below_the_floor() => "no, nor does the floor",
+            Some(false) if goal.is_missed_by_baseline() => "no, nor does the floor",
             Some(false) => "**no**",
             None => "not measured",
         };
-        let (ratio, floor) = (cell(goal.ratio()), cell(*floor));
-        let _ = writeln!(text, "| {name} | {bound} {unit} | {measured} | {ratio} | {reached} | {floor} |");
+        let (ratio, baseline) = (cell(goal.ratio()), cell(*baseline));
+        let _ = writeln!(text, "| {name} | {bound} {unit} | {measured} | {ratio} | {reached} | {baseline} |");
     }
     text
 }
 
-fn sends(results: &Results) -> String {
+fn send_section(results: &Results) -> String {
     let mut text = "\n## Sending\n".to_owned();
     for (sync_flush, flush) in [(false, "ASYNC_FLUSH"), (true, "SYNC_FLUSH")] {
         for (mode, name) in [
@@ -112,46 +112,46 @@ fn sends(results: &Results) -> String {
             (Mode::Batch, "batches of 32 messages, one in flight per producer"),
         ] {
             let names =
-                names(|work| matches!(work, Work::Send { mode: m, sync_flush: f, .. } if m == mode && f == sync_flush));
-            text += &costs(results, &format!("{flush}: {name}"), &names);
+                names(|work| matches!(work, Scenario::Send { mode: m, sync_flush: f, .. } if m == mode && f == sync_flush));
+            text += &cost_table(results, &format!("{flush}: {name}"), &names);
         }
     }
-    let rates = names(|work| matches!(work, Work::Rate { .. }));
-    text += &costs(results, "1 KiB at fixed rates, 16 producers", &rates);
+    let rates = names(|work| matches!(work, Scenario::Rate { .. }));
+    text += &cost_table(results, "1 KiB at fixed rates, 16 producers", &rates);
     text
 }
 
-fn reads(results: &Results) -> String {
+fn read_section(results: &Results) -> String {
     let mut text = "\n## Reading\n".to_owned();
-    let backlog = names(|work| matches!(work, Work::CatchUp { .. } | Work::Cold));
-    text += &costs(results, "A backlog, 8 queues, 32 messages a pull", &backlog);
+    let backlog = names(|work| matches!(work, Scenario::CatchUp { .. } | Scenario::Cold));
+    text += &cost_table(results, "A backlog, 8 queues, 32 messages a pull", &backlog);
     text += &missing(results, &backlog);
-    let tails = names(|work| matches!(work, Work::Tail { .. }));
-    text += &costs(results, "At the tail of a 1 KiB producer at a fixed rate (CPU of sending and reading)", &tails);
+    let tails = names(|work| matches!(work, Scenario::Tail { .. }));
+    text += &cost_table(results, "At the tail of a 1 KiB producer at a fixed rate (CPU of sending and reading)", &tails);
     text
 }
 
 /// Backlogs that were smaller than the row says.
 fn missing(results: &Results, names: &[String]) -> String {
     let mut text = String::new();
-    for (name, kind) in names.iter().flat_map(|name| READERS.map(|kind| (name, kind))) {
+    for (name, kind) in names.iter().flat_map(|name| READ_KINDS.map(|kind| (name, kind))) {
         if let Some(missing) = results.median(name, kind, "messages_missing").filter(|missing| *missing > 0.0) {
             let _ = write!(
                 text,
                 "\n{name}, {}: the backlog had {missing:.0} messages less than for the others.\n",
-                short(kind)
+                short_name(kind)
             );
         }
     }
     text
 }
 
-fn names(of: impl Fn(Work) -> bool) -> Vec<String> {
-    rows::all().into_iter().filter(|work| of(*work)).map(Work::name).collect()
+fn names(is_included: impl Fn(Scenario) -> bool) -> Vec<String> {
+    rows::all().into_iter().filter(|work| is_included(*work)).map(Scenario::name).collect()
 }
 
-fn costs(results: &Results, title: &str, names: &[String]) -> String {
-    let head = [
+fn cost_table(results: &Results, title: &str, names: &[String]) -> String {
+    let header = [
         "row",
         "CPU us: ours",
         "Java",
@@ -168,21 +168,21 @@ fn costs(results: &Results, title: &str, names: &[String]) -> String {
         "generator",
     ];
     let row = |name: &String| {
-        let [ours, java, floor] = PEERS;
-        let of = |kind, figure| cell(results.median(name, kind, figure));
-        let ratio = |figure, to| cell(results.ratio(name, figure, ours, to));
-        let figures = ["cpu_us", "per_s"].map(|figure| {
-            let values = PEERS.map(|kind| of(kind, figure));
-            values.into_iter().chain([ratio(figure, java), ratio(figure, floor)])
+        let [native, java, baseline] = SEND_KINDS;
+        let cell_of = |kind, metric| cell(results.median(name, kind, metric));
+        let ratio = |metric, to| cell(results.ratio(name, metric, native, to));
+        let metrics = ["cpu_us", "per_s"].map(|metric| {
+            let values = SEND_KINDS.map(|kind| cell_of(kind, metric));
+            values.into_iter().chain([ratio(metric, java), ratio(metric, baseline)])
         });
         let failed = |kind| results.failed(name, kind).unwrap_or_else(|| "-".to_owned());
-        let last = [failed(ours), failed(java), of(ours, "generator_cores")];
-        [name.clone()].into_iter().chain(figures.into_iter().flatten()).chain(last).collect()
+        let last = [failed(native), failed(java), cell_of(native, "generator_cores")];
+        [name.clone()].into_iter().chain(metrics.into_iter().flatten()).chain(last).collect()
     };
-    table(title, &head, names.iter().map(row).collect())
+    table(title, &header, names.iter().map(row).collect())
 }
 
-fn short(kind: Kind) -> &'static str {
+fn short_name(kind: Kind) -> &'static str {
     match kind {
         Kind::OneContainer => "ours",
         Kind::Processes => "ours, a process each",
@@ -192,7 +192,7 @@ fn short(kind: Kind) -> &'static str {
     }
 }
 
-const FLEET: [(&str, &str, &str); 20] = [
+const MULTI_BROKER_METRICS: [(&str, &str, &str); 20] = [
     ("ready", "s", "ready_s"),
     ("stopped", "s", "stop_s"),
     ("idle: memory", "MiB", "idle_memory_mib"),
@@ -215,9 +215,9 @@ const FLEET: [(&str, &str, &str); 20] = [
     ("saturated: generator", "cores", "async_generator_cores"),
 ];
 
-fn fleet(results: &Results) -> String {
+fn multi_broker_section(results: &Results) -> String {
     let mut text = "\n## Several brokers\n".to_owned();
-    let head = [
+    let header = [
         "1 KiB, 8 connections to each broker",
         "one container",
         "a process each",
@@ -225,20 +225,20 @@ fn fleet(results: &Results) -> String {
         "one / each",
         "one / Java",
     ];
-    for name in names(|work| matches!(work, Work::Brokers { .. })) {
-        let row = |(title, unit, figure): (&str, &str, &str)| {
-            let values = FLEETS.map(|kind| cell(results.median(&name, kind, figure)));
-            let ratios = [FLEETS[1], FLEETS[2]].map(|to| cell(results.ratio(&name, figure, FLEETS[0], to)));
+    for name in names(|work| matches!(work, Scenario::Brokers { .. })) {
+        let row = |(title, unit, metric): (&str, &str, &str)| {
+            let values = MULTI_BROKER_KINDS.map(|kind| cell(results.median(&name, kind, metric)));
+            let ratios = [MULTI_BROKER_KINDS[1], MULTI_BROKER_KINDS[2]].map(|to| cell(results.ratio(&name, metric, MULTI_BROKER_KINDS[0], to)));
             let title = format!("{title} {unit}").trim_end().to_owned();
             [title].into_iter().chain(values).chain(ratios).collect()
         };
-        text += &table(&name, &head, FLEET.into_iter().map(row).collect());
+        text += &table(&name, &header, MULTI_BROKER_METRICS.into_iter().map(row).collect());
     }
-    Hog::ALL.into_iter().fold(text, |text, hog| text + &neighbour(results, hog))
+    HeavyLoad::ALL.into_iter().fold(text, |text, heavy_load| text + &neighbour(results, heavy_load))
 }
 
-fn neighbour(results: &Results, hog: Hog) -> String {
-    let head = [
+fn neighbour(results: &Results, heavy_load: HeavyLoad) -> String {
+    let header = [
         "us",
         "p99 alone",
         "p99 beside",
@@ -249,18 +249,18 @@ fn neighbour(results: &Results, hog: Hog) -> String {
         "it worked for s",
     ];
     let row = |kind: Kind| {
-        let of = |figure| results.median(hog.row(), kind, figure);
-        let figures = ["alone_p99_us", "beside_p99_us"].map(of).into_iter();
-        let figures = figures.chain([goals::beside_to_alone(results, hog, kind)]);
-        let more = ["alone_p99_9_us", "beside_p99_9_us", "hog_per_s", "hog_s"].map(of);
-        [short(kind).to_owned()].into_iter().chain(figures.chain(more).map(cell)).collect()
+        let median_of = |metric| results.median(heavy_load.row(), kind, metric);
+        let metrics = ["alone_p99_us", "beside_p99_us"].map(median_of).into_iter();
+        let metrics = metrics.chain([goals::neighbour_p99_ratio(results, heavy_load, kind)]);
+        let extra_values = ["alone_p99_9_us", "beside_p99_9_us", "hog_per_s", "hog_s"].map(median_of);
+        [short_name(kind).to_owned()].into_iter().chain(metrics.chain(extra_values).map(cell)).collect()
     };
-    let title = format!("A broker with 500 messages/s beside one saturated by {}", hog.name());
-    table(&title, &head, FLEETS.map(row).into())
+    let title = format!("A broker with 500 messages/s beside one saturated by {}", heavy_load.name());
+    table(&title, &header, MULTI_BROKER_KINDS.map(row).into())
 }
 
-fn starts(results: &Results) -> String {
-    let head = [
+fn restart_section(results: &Results) -> String {
+    let header = [
         "100-byte messages",
         "start after a stop, s: ours",
         "Java",
@@ -270,60 +270,60 @@ fn starts(results: &Results) -> String {
         "Java",
     ];
     let row = |name: &String| {
-        let figures = ["clean_s", "killed_s", "stop_s"].into_iter();
-        let values = figures.flat_map(|figure| READERS.map(|kind| cell(results.median(name, kind, figure))));
+        let metrics = ["clean_s", "killed_s", "stop_s"].into_iter();
+        let values = metrics.flat_map(|metric| READ_KINDS.map(|kind| cell(results.median(name, kind, metric))));
         [name.clone()].into_iter().chain(values).collect()
     };
-    let names = names(|work| matches!(work, Work::Start { .. }));
+    let names = names(|work| matches!(work, Scenario::Start { .. }));
     "\n## Start and stop\n".to_owned()
-        + &table("Over stored messages", &head, names.iter().map(row).collect())
+        + &table("Over stored messages", &header, names.iter().map(row).collect())
         + &missing(results, &names)
 }
 
-fn picture(results: &Results, title: &str, legend: &[Kind], panels: Vec<Panel>) -> String {
+fn chart(results: &Results, title: &str, legend: &[Kind], panels: Vec<BarPanel>) -> String {
     let source = results.runs.last().map(|run| run.machine.line()).unwrap_or_default();
     let panels = panels.into_iter().filter(|panel| panel.bars.iter().any(Option::is_some)).collect();
-    let legend = marks(legend.iter().map(|kind| short(*kind)));
-    Picture { title: title.to_owned(), legend, panels, source }.svg()
+    let legend = default_legend(legend.iter().map(|kind| short_name(*kind)));
+    Chart { title: title.to_owned(), legend, panels, source }.svg()
 }
 
-fn panel(results: &Results, title: &str, row: &str, (unit, figure): (&'static str, &str), kinds: &[Kind]) -> Panel {
-    let more = figure.ends_with("per_s");
-    let better = if more { MORE } else { LESS };
-    let bars = kinds.iter().map(|kind| results.median(row, *kind, figure)).collect();
-    Panel { title: title.to_owned(), unit, better, bars }
+fn panel(results: &Results, title: &str, row: &str, (unit, metric): (&'static str, &str), kinds: &[Kind]) -> BarPanel {
+    let is_throughput = metric.ends_with("per_s");
+    let better = if is_throughput { MORE_IS_BETTER } else { LESS_IS_BETTER };
+    let bars = kinds.iter().map(|kind| results.median(row, *kind, metric)).collect();
+    BarPanel { title: title.to_owned(), unit, better, bars }
 }
 
-fn cpu_picture(results: &Results) -> String {
+fn cpu_chart(results: &Results) -> String {
     let mut panels = Vec::new();
     for (flush, title) in [("async-flush", "ASYNC_FLUSH"), ("sync-flush", "SYNC_FLUSH")] {
         panels.extend(["sync", "async", "batch"].map(|mode| {
             let row = format!("send/{flush}/{mode}/1KiB/x16");
-            panel(results, &format!("{mode}, {title}"), &row, ("us/message", "cpu_us"), &PEERS)
+            panel(results, &format!("{mode}, {title}"), &row, ("us/message", "cpu_us"), &SEND_KINDS)
         }));
         panels.extend(["sync", "async", "batch"].map(|mode| {
             let row = format!("send/{flush}/{mode}/1KiB/x16");
-            panel(results, &format!("{mode}, {title}"), &row, ("messages/s", "per_s"), &PEERS)
+            panel(results, &format!("{mode}, {title}"), &row, ("messages/s", "per_s"), &SEND_KINDS)
         }));
     }
-    picture(results, "1 KiB sends, 16 producers: server CPU and throughput", &PEERS, panels)
+    chart(results, "1 KiB sends, 16 producers: server CPU and throughput", &SEND_KINDS, panels)
 }
 
-fn latency_picture(results: &Results) -> String {
+fn latency_chart(results: &Results) -> String {
     let mut panels = Vec::new();
-    for work in rows::all().into_iter().filter(|work| matches!(work, Work::Rate { .. } | Work::Tail { .. })) {
+    for work in rows::all().into_iter().filter(|work| matches!(work, Scenario::Rate { .. } | Scenario::Tail { .. })) {
         let row = work.name();
         panels.extend(
             [("p50_us", "p50"), ("p99_us", "p99"), ("p99_9_us", "p99.9")]
-                .map(|(figure, name)| panel(results, &format!("{row}: {name}"), &row, ("us", figure), &PEERS)),
+                .map(|(metric, name)| panel(results, &format!("{row}: {name}"), &row, ("us", metric), &SEND_KINDS)),
         );
     }
-    picture(results, "Latency of 1 KiB messages at fixed rates", &PEERS, panels)
+    chart(results, "Latency of 1 KiB messages at fixed rates", &SEND_KINDS, panels)
 }
 
-fn fleet_picture(results: &Results) -> String {
-    let panels = FLEET[..FLEET.len() - 1]
+fn multi_broker_chart(results: &Results) -> String {
+    let panels = MULTI_BROKER_METRICS[..MULTI_BROKER_METRICS.len() - 1]
         .iter()
-        .map(|(title, unit, figure)| panel(results, title, "brokers/8", (unit, figure), &FLEETS));
-    picture(results, "Eight brokers", &FLEETS, panels.collect())
+        .map(|(title, unit, metric)| panel(results, title, "brokers/8", (unit, metric), &MULTI_BROKER_KINDS));
+    chart(results, "Eight brokers", &MULTI_BROKER_KINDS, panels.collect())
 }

@@ -13,7 +13,7 @@ use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, load_average};
 
 /// Numbers by name; the unit is the end of the name.
-pub type Figures = BTreeMap<String, f64>;
+pub type MetricValues = BTreeMap<String, f64>;
 
 /// One call of the bench.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct Row {
     /// Index of its run.
     pub run: usize,
     /// One entry for each round.
-    pub samples: BTreeMap<Kind, Vec<Figures>>,
+    pub samples: BTreeMap<Kind, Vec<MetricValues>>,
 }
 
 /// All rows ever measured into one file; measuring a row again replaces it.
@@ -74,7 +74,7 @@ impl Results {
     }
 
     /// A row of the last run.
-    pub fn add(&mut self, name: &str, samples: BTreeMap<Kind, Vec<Figures>>) {
+    pub fn add(&mut self, name: &str, samples: BTreeMap<Kind, Vec<MetricValues>>) {
         let run = self.runs.len() - 1;
         self.rows.retain(|row| row.name != name);
         self.rows.push(Row { name: name.to_owned(), run, samples });
@@ -103,39 +103,39 @@ impl Results {
     }
 
     /// The median of a figure; `None` when it was not measured.
-    pub fn median(&self, row: &str, kind: Kind, figure: &str) -> Option<f64> {
+    pub fn median(&self, row: &str, kind: Kind, metric: &str) -> Option<f64> {
         let row = self.rows.iter().find(|known| known.name == row)?;
-        median(row.samples.get(&kind)?.iter().filter_map(|figures| figures.get(figure).copied()).collect())
+        median(row.samples.get(&kind)?.iter().filter_map(|metrics| metrics.get(metric).copied()).collect())
     }
 
     /// Requests that failed in all rounds together, and rounds of which nothing came: the middle of three hides the one that failed.
     pub fn failed(&self, row: &str, kind: Kind) -> Option<String> {
         let row = self.rows.iter().find(|known| known.name == row)?;
         let rounds = row.samples.get(&kind)?;
-        let requests: f64 = rounds.iter().filter_map(|figures| figures.get("failed")).sum();
-        let broken = rounds.iter().filter(|figures| !figures.contains_key("failed")).count();
+        let requests: f64 = rounds.iter().filter_map(|metrics| metrics.get("failed")).sum();
+        let broken = rounds.iter().filter(|metrics| !metrics.contains_key("failed")).count();
         Some(if broken == 0 { format!("{requests:.0}") } else { format!("{requests:.0} and {broken} whole rounds") })
     }
 
     /// The median of one kind over that of another.
-    pub fn ratio(&self, row: &str, figure: &str, of: Kind, to: Kind) -> Option<f64> {
-        let to = self.median(row, to, figure).filter(|value| *value > 0.0)?;
-        Some(self.median(row, of, figure)? / to)
+    pub fn ratio(&self, row: &str, metric: &str, numerator: Kind, denominator: Kind) -> Option<f64> {
+        let denominator = self.median(row, denominator, metric).filter(|value| *value > 0.0)?;
+        Some(self.median(row, numerator, metric)? / denominator)
     }
 }
 
 /// Of a load that read a backlog of so many messages, and how many of them it did not find.
-pub fn read_figures(load: Option<&Load>, backlog: u64) -> Figures {
-    let mut figures = figures("", load);
+pub fn read_metrics(load: Option<&Load>, backlog: u64) -> MetricValues {
+    let mut metrics = load_metrics("", load);
     #[expect(clippy::cast_precision_loss, reason = "millions")]
     let missing = load.map(|load| (backlog as f64 - load.messages).max(0.0));
-    figures.extend(missing.map(|missing| ("messages_missing".to_owned(), missing)));
-    figures
+    metrics.extend(missing.map(|missing| ("messages_missing".to_owned(), missing)));
+    metrics
 }
 
 /// All numbers of a load under their names, with a prefix; nothing of one that failed.
-pub fn figures(prefix: &str, load: Option<&Load>) -> Figures {
-    let Some(load) = load else { return Figures::new() };
+pub fn load_metrics(prefix: &str, load: Option<&Load>) -> MetricValues {
+    let Some(load) = load else { return MetricValues::new() };
     let all = [
         ("cpu_us", load.cpu_us_per_message),
         ("per_s", load.messages_per_s),

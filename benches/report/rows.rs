@@ -2,7 +2,7 @@
 
 /// One row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum Scenario {
     /// As many sends as are answered.
     Send { mode: Mode, bytes: u32, connections: u32, sync_flush: bool },
     /// Sends at a fixed rate, open loop.
@@ -17,14 +17,14 @@ pub enum Work {
     /// Several brokers in one process and in a process each.
     Brokers { brokers: usize },
     /// One broker saturated, its neighbour with a light load.
-    Neighbour { hog: Hog },
+    Neighbour { heavy_load: HeavyLoad },
     /// Over so many stored messages.
     Start { millions: u64 },
 }
 
 /// What saturates a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hog {
+pub enum HeavyLoad {
     /// As many sends as are answered.
     Producers,
     /// The same, each answered after a sync.
@@ -52,58 +52,58 @@ const SIZES: [u32; 3] = [128, 1024, 16 * 1024];
 const CONNECTIONS: [u32; 3] = [1, 16, 256];
 
 /// All rows in the order of the page.
-pub fn all() -> Vec<Work> {
+pub fn all() -> Vec<Scenario> {
     let mut rows = Vec::new();
     for sync_flush in [false, true] {
         for mode in [Mode::Sync, Mode::Async, Mode::Batch] {
             for bytes in SIZES {
-                rows.extend(CONNECTIONS.map(|connections| Work::Send { mode, bytes, connections, sync_flush }));
+                rows.extend(CONNECTIONS.map(|connections| Scenario::Send { mode, bytes, connections, sync_flush }));
             }
         }
     }
-    rows.extend([2_000, 10_000].map(|per_s| Work::Rate { per_s, sync_flush: false }));
-    rows.extend([500, 2_000].map(|per_s| Work::Rate { per_s, sync_flush: true }));
-    rows.extend([2_000, 10_000].map(|per_s| Work::Tail { per_s }));
-    rows.extend(SIZES.map(|bytes| Work::CatchUp { bytes, mixed: false }));
-    rows.push(Work::CatchUp { bytes: 1024, mixed: true });
-    rows.push(Work::Cold);
-    rows.extend([1, 4, 8].map(|brokers| Work::Brokers { brokers }));
-    rows.extend(Hog::ALL.map(|hog| Work::Neighbour { hog }));
-    rows.extend([1, 10, 50].map(|millions| Work::Start { millions }));
+    rows.extend([2_000, 10_000].map(|per_s| Scenario::Rate { per_s, sync_flush: false }));
+    rows.extend([500, 2_000].map(|per_s| Scenario::Rate { per_s, sync_flush: true }));
+    rows.extend([2_000, 10_000].map(|per_s| Scenario::Tail { per_s }));
+    rows.extend(SIZES.map(|bytes| Scenario::CatchUp { bytes, mixed: false }));
+    rows.push(Scenario::CatchUp { bytes: 1024, mixed: true });
+    rows.push(Scenario::Cold);
+    rows.extend([1, 4, 8].map(|brokers| Scenario::Brokers { brokers }));
+    rows.extend(HeavyLoad::ALL.map(|heavy_load| Scenario::Neighbour { heavy_load }));
+    rows.extend([1, 10, 50].map(|millions| Scenario::Start { millions }));
     rows
 }
 
-impl Work {
+impl Scenario {
     pub fn name(self) -> String {
         match self {
-            Work::Send { mode, bytes, connections, sync_flush } => {
+            Scenario::Send { mode, bytes, connections, sync_flush } => {
                 format!("send/{}/{}/{}/x{connections}", flush(sync_flush), mode.name(), size(bytes))
             }
-            Work::Rate { per_s, sync_flush } => format!("rate/{}/{per_s}", flush(sync_flush)),
-            Work::Tail { per_s } => format!("tail/{per_s}"),
-            Work::CatchUp { bytes, mixed: false } => format!("catch-up/{}", size(bytes)),
-            Work::CatchUp { bytes, mixed: true } => format!("catch-up-mixed/{}", size(bytes)),
-            Work::Cold => "catch-up-cold/1KiB".into(),
-            Work::Brokers { brokers } => format!("brokers/{brokers}"),
-            Work::Neighbour { hog } => hog.row().into(),
-            Work::Start { millions } => format!("start/{millions}M"),
+            Scenario::Rate { per_s, sync_flush } => format!("rate/{}/{per_s}", flush(sync_flush)),
+            Scenario::Tail { per_s } => format!("tail/{per_s}"),
+            Scenario::CatchUp { bytes, mixed: false } => format!("catch-up/{}", size(bytes)),
+            Scenario::CatchUp { bytes, mixed: true } => format!("catch-up-mixed/{}", size(bytes)),
+            Scenario::Cold => "catch-up-cold/1KiB".into(),
+            Scenario::Brokers { brokers } => format!("brokers/{brokers}"),
+            Scenario::Neighbour { heavy_load } => heavy_load.row().into(),
+            Scenario::Start { millions } => format!("start/{millions}M"),
         }
     }
 
     /// Whether it runs on the three warm servers, and with which flush.
-    pub fn peers(self) -> Option<bool> {
+    pub fn single_broker_sync_flush(self) -> Option<bool> {
         match self {
-            Work::Send { sync_flush, .. } | Work::Rate { sync_flush, .. } => Some(sync_flush),
-            Work::Tail { .. } | Work::CatchUp { .. } => Some(false),
-            Work::Cold | Work::Brokers { .. } | Work::Neighbour { .. } | Work::Start { .. } => None,
+            Scenario::Send { sync_flush, .. } | Scenario::Rate { sync_flush, .. } => Some(sync_flush),
+            Scenario::Tail { .. } | Scenario::CatchUp { .. } => Some(false),
+            Scenario::Cold | Scenario::Brokers { .. } | Scenario::Neighbour { .. } | Scenario::Start { .. } => None,
         }
     }
 
     /// Rows that goals are read from.
     pub fn is_goal(self) -> bool {
         match self {
-            Work::Send { mode, bytes, connections, .. } => mode != Mode::Batch && bytes == 1024 && connections == 16,
-            Work::Rate { .. } | Work::Tail { .. } | Work::Neighbour { .. } => true,
+            Scenario::Send { mode, bytes, connections, .. } => mode != Mode::Batch && bytes == 1024 && connections == 16,
+            Scenario::Rate { .. } | Scenario::Tail { .. } | Scenario::Neighbour { .. } => true,
             _ => false,
         }
     }
@@ -112,11 +112,11 @@ impl Work {
     /// number of connections or the same flush.
     pub fn is_detail(self) -> bool {
         match self {
-            Work::Send { mode, bytes, connections, sync_flush } => {
-                let crowd = connections != 16 && (bytes != 1024 || mode == Mode::Batch);
-                crowd || (sync_flush && bytes == 128)
+            Scenario::Send { mode, bytes, connections, sync_flush } => {
+                let unusual_connections = connections != 16 && (bytes != 1024 || mode == Mode::Batch);
+                unusual_connections || (sync_flush && bytes == 128)
             }
-            Work::Start { millions } => millions > 10,
+            Scenario::Start { millions } => millions > 10,
             _ => false,
         }
     }
@@ -124,34 +124,34 @@ impl Work {
     /// Rows of `--quick`: one of each kind.
     pub fn is_quick(self) -> bool {
         match self {
-            Work::Send { bytes, connections, .. } => bytes == 1024 && connections == 16,
-            Work::Rate { per_s, .. } | Work::Tail { per_s } => per_s == 2_000,
-            Work::CatchUp { bytes, .. } => bytes == 1024,
-            Work::Cold | Work::Neighbour { .. } => true,
-            Work::Brokers { brokers } => brokers == 8,
-            Work::Start { millions } => millions == 1,
+            Scenario::Send { bytes, connections, .. } => bytes == 1024 && connections == 16,
+            Scenario::Rate { per_s, .. } | Scenario::Tail { per_s } => per_s == 2_000,
+            Scenario::CatchUp { bytes, .. } => bytes == 1024,
+            Scenario::Cold | Scenario::Neighbour { .. } => true,
+            Scenario::Brokers { brokers } => brokers == 8,
+            Scenario::Start { millions } => millions == 1,
         }
     }
 }
 
-impl Hog {
-    pub const ALL: [Hog; 3] = [Hog::Producers, Hog::SyncFlush, Hog::ColdReaders];
+impl HeavyLoad {
+    pub const ALL: [HeavyLoad; 3] = [HeavyLoad::Producers, HeavyLoad::SyncFlush, HeavyLoad::ColdReaders];
 
     /// The row's name.
     pub fn row(self) -> &'static str {
         match self {
-            Hog::Producers => "neighbour/producers",
-            Hog::SyncFlush => "neighbour/sync-flush",
-            Hog::ColdReaders => "neighbour/cold-readers",
+            HeavyLoad::Producers => "neighbour/producers",
+            HeavyLoad::SyncFlush => "neighbour/sync-flush",
+            HeavyLoad::ColdReaders => "neighbour/cold-readers",
         }
     }
 
     /// Who it is, after "saturated by".
     pub fn name(self) -> &'static str {
         match self {
-            Hog::Producers => "producers",
-            Hog::SyncFlush => "SYNC_FLUSH producers",
-            Hog::ColdReaders => "readers of what is not in the page cache",
+            HeavyLoad::Producers => "producers",
+            HeavyLoad::SyncFlush => "SYNC_FLUSH producers",
+            HeavyLoad::ColdReaders => "readers of what is not in the page cache",
         }
     }
 }

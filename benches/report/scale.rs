@@ -11,12 +11,12 @@ struct Report {
     quick: bool,
     topics: u32,
     queues: u32,
-    figures: Vec<Figure>,
+    figures: Vec<MetricMedian>,
 }
 
 /// "topics: CPU of async sends, 10000" and the same of one topic.
 #[derive(Debug, Deserialize)]
-struct Figure {
+struct MetricMedian {
     name: String,
     median: f64,
 }
@@ -29,10 +29,10 @@ pub fn multiple_of_one_topic(out: &Path) -> Option<f64> {
     if report.quick || report.topics < 10_000 || report.queues < 4 {
         return None;
     }
-    let multiple = |one: &Figure| {
+    let multiple = |one: &MetricMedian| {
         let load = one.name.strip_suffix(", 1").filter(|name| name.starts_with("topics: CPU of "))?;
         let many = format!("{load}, {}", report.topics);
-        Some(report.figures.iter().find(|figure| figure.name == many)?.median / one.median)
+        Some(report.figures.iter().find(|metric| metric.name == many)?.median / one.median)
     };
     report.figures.iter().filter_map(multiple).reduce(f64::max)
 }

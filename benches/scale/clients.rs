@@ -33,8 +33,8 @@ pub fn commit(namesrv: &str, groups: u32, queues: u32) {
                     commit_offset: QueueOffset(1),
                 };
                 header.encode(&mut command.ext);
-                let answer = client.call(&address, command, TIMEOUT).await.unwrap();
-                assert_eq!(answer.code, response::SUCCESS, "{:?}", answer.remark);
+                let response = client.call(&address, command, TIMEOUT).await.unwrap();
+                assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
             }
         }
     });
@@ -42,8 +42,8 @@ pub fn commit(namesrv: &str, groups: u32, queues: u32) {
 
 async fn address(client: &Client, namesrv: &str) -> String {
     let command = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
-    let answer = client.call(namesrv, command, TIMEOUT).await.unwrap();
-    let info: ClusterInfo = json::from_java(&answer.body.to_bytes()).unwrap();
+    let response = client.call(namesrv, command, TIMEOUT).await.unwrap();
+    let info: ClusterInfo = json::from_java(&response.body.to_bytes()).unwrap();
     info.broker_addr_table.values().next().unwrap().broker_addrs[&0].clone()
 }
 

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use outcome::{Figures, Report};
+use outcome::{MetricValues, Report};
 
 /// What many topics, groups, connections and brokers cost
 #[derive(Parser, Clone, Debug)]
@@ -112,19 +112,19 @@ fn main() {
     if arguments.quick {
         arguments = Arguments { rounds: 2, seconds: 2.0, warmup: 0.5, settling: 10.0, ..arguments };
     }
-    let mut figures = Figures::default();
+    let mut metrics = MetricValues::default();
     for part in &arguments.parts {
         eprintln!("{part}");
         match part.as_str() {
-            "topics" => topics::measure(&arguments, &mut figures),
-            "groups" => groups(&arguments, &mut figures),
-            "connections" => connections(&arguments, &mut figures),
-            "brokers" => brokers(&arguments, &mut figures),
-            "scrapes" => scrapes::measure(&arguments, &mut figures),
+            "topics" => topics::measure(&arguments, &mut metrics),
+            "groups" => groups(&arguments, &mut metrics),
+            "connections" => connections(&arguments, &mut metrics),
+            "brokers" => brokers(&arguments, &mut metrics),
+            "scrapes" => scrapes::measure(&arguments, &mut metrics),
             other => panic!("--parts {other}: there are topics, groups, connections, brokers and scrapes"),
         }
     }
-    let report = Report::new(&arguments, figures);
+    let report = Report::new(&arguments, metrics);
     println!("{}", report.table());
     report.write(&arguments.out);
 }
@@ -146,42 +146,42 @@ fn memory(deployment: &Deployment) -> f64 {
 
 /// CPU of the servers while `work` runs, and how long it ran.
 fn cpu_of<T>(deployment: &Deployment, work: impl FnOnce() -> T) -> (Duration, Duration, T) {
-    let (began, before) = (Instant::now(), deployment.usage());
+    let (started_at, before) = (Instant::now(), deployment.usage());
     let result = work();
-    (deployment.usage().cpu.saturating_sub(before.cpu), began.elapsed(), result)
+    (deployment.usage().cpu.saturating_sub(before.cpu), started_at.elapsed(), result)
 }
 
-fn groups(arguments: &Arguments, figures: &mut Figures) {
+fn groups(arguments: &Arguments, metrics: &mut MetricValues) {
     let mut deployment = Deployment::start(&arguments.plan(1));
     topics::create(arguments, &deployment, "t", 1);
     let before = memory(&deployment);
     let commits = arguments.groups * arguments.queues;
-    let (cpu, took, ()) =
+    let (cpu, elapsed, ()) =
         cpu_of(&deployment, || clients::commit(&deployment.namesrv, arguments.groups, arguments.queues));
-    figures.add("groups: CPU of a commit", "us", cpu.as_secs_f64() * 1e6 / f64::from(commits));
-    figures.add("groups: time of all commits", "s", took.as_secs_f64());
+    metrics.add("groups: CPU of a commit", "us", cpu.as_secs_f64() * 1e6 / f64::from(commits));
+    metrics.add("groups: time of all commits", "s", elapsed.as_secs_f64());
     // The file is written every 5 s (flushConsumerOffsetInterval) when something has changed.
     std::thread::sleep(Duration::from_secs(6));
-    figures.add("groups: memory for one", "KiB", (memory(&deployment) - before) * 1024.0 / f64::from(arguments.groups));
+    metrics.add("groups: memory for one", "KiB", (memory(&deployment) - before) * 1024.0 / f64::from(arguments.groups));
     let (cpu, ..) = cpu_of(&deployment, || {
         for _ in 0..4 {
             clients::commit(&deployment.namesrv, 1, 1);
             std::thread::sleep(Duration::from_secs(5));
         }
     });
-    figures.add("groups: CPU with one commit each 5 s", "% of a core", cpu.as_secs_f64() / 20.0 * 100.0);
-    figures.add("groups: stop", "s", deployment.stop_brokers().as_secs_f64());
+    metrics.add("groups: CPU with one commit each 5 s", "% of a core", cpu.as_secs_f64() / 20.0 * 100.0);
+    metrics.add("groups: stop", "s", deployment.stop_brokers().as_secs_f64());
     deployment.start_brokers();
-    figures.add("groups: ready", "s", deployment.ready.as_secs_f64());
+    metrics.add("groups: ready", "s", deployment.ready.as_secs_f64());
 }
 
-fn connections(arguments: &Arguments, figures: &mut Figures) {
+fn connections(arguments: &Arguments, metrics: &mut MetricValues) {
     let deployment = Deployment::start(&arguments.plan(1));
     topics::create(arguments, &deployment, "t", 1);
     for _ in 0..arguments.rounds {
         let alone = topics::send(arguments, &deployment, "t", 1, topics::Mode::Async);
-        figures.add("connections: CPU of a send without", "us", alone.cpu_us_per_message);
-        figures.add("connections: p99 of a send without", "us", alone.p99_us);
+        metrics.add("connections: CPU of a send without", "us", alone.cpu_us_per_message);
+        metrics.add("connections: p99 of a send without", "us", alone.p99_us);
         let (rss, open) = (memory(&deployment), descriptors(&deployment));
         let address = clients::broker_address(&deployment.namesrv);
         let idle: Vec<TcpStream> = (0..arguments.idle).map(|_| TcpStream::connect(&address).unwrap()).collect();
@@ -189,19 +189,19 @@ fn connections(arguments: &Arguments, figures: &mut Figures) {
         while descriptors(&deployment) < open + f64::from(arguments.idle) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
-        figures.add(
+        metrics.add(
             "connections: descriptors of one",
             "",
             (descriptors(&deployment) - open) / f64::from(arguments.idle),
         );
-        figures.add(
+        metrics.add(
             "connections: memory of one",
             "KiB",
             (memory(&deployment) - rss) * 1024.0 / f64::from(arguments.idle),
         );
-        let beside = topics::send(arguments, &deployment, "t", 1, topics::Mode::Async);
-        figures.add("connections: CPU of a send with", "us", beside.cpu_us_per_message);
-        figures.add("connections: p99 of a send with", "us", beside.p99_us);
+        let with_idle = topics::send(arguments, &deployment, "t", 1, topics::Mode::Async);
+        metrics.add("connections: CPU of a send with", "us", with_idle.cpu_us_per_message);
+        metrics.add("connections: p99 of a send with", "us", with_idle.p99_us);
         drop(idle);
         while descriptors(&deployment) > open + 16.0 && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
@@ -209,18 +209,18 @@ fn connections(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-fn brokers(arguments: &Arguments, figures: &mut Figures) {
+fn brokers(arguments: &Arguments, metrics: &mut MetricValues) {
     for _ in 0..arguments.rounds.min(3) {
         for brokers in [1, arguments.brokers] {
             let mut deployment = Deployment::start(&arguments.plan(brokers));
             let idle = deployment.idle(Duration::from_secs(if arguments.quick { 3 } else { 10 }));
-            let name = |what: &str| format!("{brokers} brokers idle: {what}");
-            figures.add(&name("ready"), "s", deployment.ready.as_secs_f64());
-            figures.add(&name("CPU"), "% of a core", idle.cpu_percent);
-            figures.add(&name("memory"), "MiB", idle.memory_mib);
-            figures.add(&name("threads"), "", f64::from(u32::try_from(idle.threads).unwrap()));
-            figures.add(&name("descriptors"), "", descriptors(&deployment));
-            figures.add(&name("stop"), "s", deployment.stop().as_secs_f64());
+            let name = |label: &str| format!("{brokers} brokers idle: {label}");
+            metrics.add(&name("ready"), "s", deployment.ready.as_secs_f64());
+            metrics.add(&name("CPU"), "% of a core", idle.cpu_percent);
+            metrics.add(&name("memory"), "MiB", idle.memory_mib);
+            metrics.add(&name("threads"), "", f64::from(u32::try_from(idle.threads).unwrap()));
+            metrics.add(&name("descriptors"), "", descriptors(&deployment));
+            metrics.add(&name("stop"), "s", deployment.stop().as_secs_f64());
         }
     }
 }

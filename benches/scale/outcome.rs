@@ -6,30 +6,30 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::Arguments;
-use crate::harness::chart::{LESS, Panel, Picture, marks};
-use crate::harness::figures::{median, publish, show};
+use crate::harness::chart::{LESS_IS_BETTER, BarPanel, Chart, default_legend};
+use crate::harness::figures::{median, publish, format_number};
 use crate::harness::machine::{self, Machine};
 
 /// In the order of their first samples.
 #[derive(Default)]
-pub struct Figures(Vec<Figure>);
+pub struct MetricValues(Vec<MetricSamples>);
 
 /// One figure.
 #[derive(Clone, Debug, Serialize)]
-pub struct Figure {
+pub struct MetricSamples {
     pub name: String,
     pub unit: &'static str,
     pub median: f64,
     pub samples: Vec<f64>,
 }
 
-impl Figures {
+impl MetricValues {
     pub fn add(&mut self, name: &str, unit: &'static str, value: f64) {
-        if let Some(figure) = self.0.iter_mut().find(|figure| figure.name == name) {
-            figure.samples.push(value);
-            figure.median = median(figure.samples.clone()).unwrap();
+        if let Some(metric) = self.0.iter_mut().find(|metric| metric.name == name) {
+            metric.samples.push(value);
+            metric.median = median(metric.samples.clone()).unwrap();
         } else {
-            self.0.push(Figure { name: name.to_owned(), unit, median: value, samples: vec![value] });
+            self.0.push(MetricSamples { name: name.to_owned(), unit, median: value, samples: vec![value] });
         }
     }
 }
@@ -48,11 +48,11 @@ pub struct Report {
     groups: u32,
     idle_connections: u32,
     brokers: usize,
-    figures: Vec<Figure>,
+    figures: Vec<MetricSamples>,
 }
 
 impl Report {
-    pub fn new(arguments: &Arguments, figures: Figures) -> Report {
+    pub fn new(arguments: &Arguments, metrics: MetricValues) -> Report {
         Report {
             machine: Machine::now(),
             command: format!("{arguments:?}"),
@@ -63,30 +63,30 @@ impl Report {
             groups: arguments.groups,
             idle_connections: arguments.idle,
             brokers: arguments.brokers,
-            figures: figures.0,
+            figures: metrics.0,
         }
     }
 
     fn median(&self, name: &str) -> Option<f64> {
-        self.figures.iter().find(|figure| figure.name == name).map(|figure| figure.median)
+        self.figures.iter().find(|metric| metric.name == name).map(|metric| metric.median)
     }
 
     /// Many topics' figure as a multiple of one topic's.
-    fn ratio(&self, what: &str) -> Option<f64> {
-        Some(self.median(&format!("topics: {what}, {}", self.topics))? / self.median(&format!("topics: {what}, 1"))?)
+    fn ratio(&self, label: &str) -> Option<f64> {
+        Some(self.median(&format!("topics: {label}, {}", self.topics))? / self.median(&format!("topics: {label}, 1"))?)
     }
 
     pub fn table(&self) -> String {
         let mut text = format!("{}\nload average {:.1}, medians\n", self.machine.line(), self.load_average_at_end);
-        for figure in &self.figures {
-            let _ = write!(text, "\n{:<56}{:>12} {}", figure.name, show(figure.median), figure.unit);
+        for metric in &self.figures {
+            let _ = write!(text, "\n{:<56}{:>12} {}", metric.name, format_number(metric.median), metric.unit);
         }
-        for what in ["CPU of async sends", "CPU of sync sends"] {
-            if let Some(ratio) = self.ratio(what) {
-                let verdict = if ratio <= 1.1 { "reached" } else { "missed" };
+        for label in ["CPU of async sends", "CPU of sync sends"] {
+            if let Some(ratio) = self.ratio(label) {
+                let status = if ratio <= 1.1 { "reached" } else { "missed" };
                 let _ = write!(
                     text,
-                    "\n{what}, {} topics: {ratio:.2} of one topic (goal: at most 1.1), {verdict}",
+                    "\n{label}, {} topics: {ratio:.2} of one topic (goal: at most 1.1), {status}",
                     self.topics
                 );
             }
@@ -96,19 +96,19 @@ impl Report {
 
     pub fn write(&self, out: &Path) {
         publish(out, "scale.json", &(serde_json::to_string_pretty(self).unwrap() + "\n"));
-        publish(out, "scale.svg", &self.picture().svg());
+        publish(out, "scale.svg", &self.chart().svg());
     }
 
-    fn picture(&self) -> Picture {
-        let panel = |title: &str, unit, what: &str| Panel {
+    fn chart(&self) -> Chart {
+        let panel = |title: &str, unit, label: &str| BarPanel {
             title: title.to_owned(),
             unit,
-            better: LESS,
-            bars: [1, self.topics].map(|topics| self.median(&format!("topics: {what}, {topics}"))).into(),
+            better: LESS_IS_BETTER,
+            bars: [1, self.topics].map(|topics| self.median(&format!("topics: {label}, {topics}"))).into(),
         };
-        Picture {
+        Chart {
             title: format!("One topic and {} topics, {} queues each", self.topics, self.queues),
-            legend: marks(["one topic", "many topics"]),
+            legend: default_legend(["one topic", "many topics"]),
             panels: vec![
                 panel("CPU, async sends", "us/message", "CPU of async sends"),
                 panel("CPU, sync sends", "us/message", "CPU of sync sends"),

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::deployment::Deployment;
-use crate::outcome::Figures;
+use crate::outcome::MetricValues;
 use crate::topics::{self, Mode};
 use crate::{Arguments, as_f64, memory};
 
@@ -12,17 +12,17 @@ use crate::{Arguments, as_f64, memory};
 const TOPICS: u32 = 2_000;
 /// The large page.
 const BROKERS: usize = 100;
-const TOPICS_OF_EACH: u32 = 600;
+const TOPICS_PER_BROKER: u32 = 600;
 /// As a Prometheus that looks often.
-const INTERVAL: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(10);
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub fn measure(arguments: &Arguments, figures: &mut Figures) {
-    beside_sends(arguments, figures);
-    large_page(arguments, figures);
+pub fn measure(arguments: &Arguments, metrics: &mut MetricValues) {
+    scrape_during_sends(arguments, metrics);
+    large_scrape(arguments, metrics);
 }
 
-fn beside_sends(arguments: &Arguments, figures: &mut Figures) {
+fn scrape_during_sends(arguments: &Arguments, metrics: &mut MetricValues) {
     let deployment = Deployment::start(&arguments.plan(1));
     topics::create(arguments, &deployment, "t", TOPICS);
     // All queues have their files then.
@@ -33,7 +33,7 @@ fn beside_sends(arguments: &Arguments, figures: &mut Figures) {
             let load = std::thread::scope(|scope| {
                 scope.spawn(|| {
                     while !is_over.load(Ordering::Relaxed) {
-                        let next = Instant::now() + INTERVAL;
+                        let next = Instant::now() + SCRAPE_INTERVAL;
                         assert!(!deployment.metrics(true).is_empty());
                         std::thread::sleep(next.saturating_duration_since(Instant::now()));
                     }
@@ -42,33 +42,33 @@ fn beside_sends(arguments: &Arguments, figures: &mut Figures) {
                 is_over.store(true, Ordering::Relaxed);
                 load
             });
-            figures.add(&format!("scrapes: longest send {name}"), "us", load.max_us);
-            figures.add(&format!("scrapes: p99.9 of sends {name}"), "us", load.p99_9_us);
-            figures.add(&format!("scrapes: CPU of a send {name}"), "us", load.cpu_us_per_message);
+            metrics.add(&format!("scrapes: longest send {name}"), "us", load.max_us);
+            metrics.add(&format!("scrapes: p99.9 of sends {name}"), "us", load.p99_9_us);
+            metrics.add(&format!("scrapes: CPU of a send {name}"), "us", load.cpu_us_per_message);
         }
     }
 }
 
-fn large_page(arguments: &Arguments, figures: &mut Figures) {
+fn large_scrape(arguments: &Arguments, metrics: &mut MetricValues) {
     let deployment = Deployment::start(&arguments.plan(BROKERS));
     let one_queue = Arguments { queues: 1, ..arguments.clone() };
-    topics::create(&one_queue, &deployment, "t", TOPICS_OF_EACH);
+    topics::create(&one_queue, &deployment, "t", TOPICS_PER_BROKER);
     // Each topic has a message then, and all of its series.
-    topics::fill(&one_queue, &deployment, TOPICS_OF_EACH, u32::try_from(BROKERS).unwrap() * TOPICS_OF_EACH);
-    figures.add("scrapes: memory before a large page", "MiB", memory(&deployment));
-    for (name, is_packed) in [("as text", false), ("packed", true)] {
-        let began = Instant::now();
-        let (bytes, most) = std::thread::scope(|scope| {
-            let page = scope.spawn(|| deployment.metrics(is_packed).len());
-            let mut most = memory(&deployment);
-            while !page.is_finished() {
-                std::thread::sleep(POLL);
-                most = most.max(memory(&deployment));
+    topics::fill(&one_queue, &deployment, TOPICS_PER_BROKER, u32::try_from(BROKERS).unwrap() * TOPICS_PER_BROKER);
+    metrics.add("scrapes: memory before a large page", "MiB", memory(&deployment));
+    for (name, is_gzip) in [("as text", false), ("packed", true)] {
+        let started_at = Instant::now();
+        let (bytes, peak_memory) = std::thread::scope(|scope| {
+            let scrape = scope.spawn(|| deployment.metrics(is_gzip).len());
+            let mut peak_memory = memory(&deployment);
+            while !scrape.is_finished() {
+                std::thread::sleep(POLL_INTERVAL);
+                peak_memory = peak_memory.max(memory(&deployment));
             }
-            (page.join().unwrap(), most)
+            (scrape.join().unwrap(), peak_memory)
         });
-        figures.add(&format!("scrapes: large page {name}"), "MiB", as_f64(bytes) / 1_048_576.0);
-        figures.add(&format!("scrapes: time of a large page {name}"), "s", began.elapsed().as_secs_f64());
-        figures.add(&format!("scrapes: most memory during a large page {name}"), "MiB", most);
+        metrics.add(&format!("scrapes: large page {name}"), "MiB", as_f64(bytes) / 1_048_576.0);
+        metrics.add(&format!("scrapes: time of a large page {name}"), "s", started_at.elapsed().as_secs_f64());
+        metrics.add(&format!("scrapes: most memory during a large page {name}"), "MiB", peak_memory);
     }
 }

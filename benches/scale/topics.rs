@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::deployment::Deployment;
 use crate::harness::generator::{Generator, Load, millis};
-use crate::outcome::Figures;
+use crate::outcome::MetricValues;
 use crate::{Arguments, cpu_of, descriptors, memory};
 
 /// How messages are sent.
@@ -28,24 +28,24 @@ impl Mode {
     }
 }
 
-pub fn measure(arguments: &Arguments, figures: &mut Figures) {
+pub fn measure(arguments: &Arguments, metrics: &mut MetricValues) {
     let (one, mut many) = (Deployment::start(&arguments.plan(1)), Deployment::start(&arguments.plan(1)));
     create(arguments, &one, "t", 1);
     let fresh = memory(&many);
-    let (cpu, took, ()) = cpu_of(&many, || create(arguments, &many, "t", arguments.topics));
-    figures.add("topics: creation of all", "s", took.as_secs_f64());
-    figures.add("topics: CPU of the creation of one", "us", cpu.as_secs_f64() * 1e6 / f64::from(arguments.topics));
-    figures.add("topics: memory of one without messages", "KiB", per(fresh, memory(&many), arguments.topics));
+    let (cpu, elapsed, ()) = cpu_of(&many, || create(arguments, &many, "t", arguments.topics));
+    metrics.add("topics: creation of all", "s", elapsed.as_secs_f64());
+    metrics.add("topics: CPU of the creation of one", "us", cpu.as_secs_f64() * 1e6 / f64::from(arguments.topics));
+    metrics.add("topics: memory of one without messages", "KiB", kib_per_item(fresh, memory(&many), arguments.topics));
     settle(arguments, &one, &many);
     for round in 0..arguments.rounds {
         for mode in [Mode::Async, Mode::Sync] {
             eprintln!("round {} of {}: {}", round + 1, arguments.rounds, mode.name());
             for (deployment, topics) in [(&one, 1), (&many, arguments.topics)] {
                 let load = send(arguments, deployment, "t", topics, mode);
-                let name = |what: &str| format!("topics: {what} of {} sends, {topics}", mode.name());
-                figures.add(&name("CPU"), "us", load.cpu_us_per_message);
-                figures.add(&name("p99"), "us", load.p99_us);
-                figures.add(
+                let name = |label: &str| format!("topics: {label} of {} sends, {topics}", mode.name());
+                metrics.add(&name("CPU"), "us", load.cpu_us_per_message);
+                metrics.add(&name("p99"), "us", load.p99_us);
+                metrics.add(
                     &format!("topics: rate of {} sends, {topics}", mode.name()),
                     "messages/s",
                     load.messages_per_s,
@@ -54,29 +54,29 @@ pub fn measure(arguments: &Arguments, figures: &mut Figures) {
         }
     }
     for (deployment, topics) in [(&one, 1), (&many, arguments.topics)] {
-        figures.add(&format!("topics: memory after load, {topics}"), "MiB", memory(deployment));
-        figures.add(&format!("topics: descriptors, {topics}"), "", descriptors(deployment));
+        metrics.add(&format!("topics: memory after load, {topics}"), "MiB", memory(deployment));
+        metrics.add(&format!("topics: descriptors, {topics}"), "", descriptors(deployment));
         let threads = u32::try_from(deployment.usage().threads).unwrap();
-        figures.add(&format!("topics: threads, {topics}"), "", f64::from(threads));
+        metrics.add(&format!("topics: threads, {topics}"), "", f64::from(threads));
         let idle = deployment.idle(Duration::from_secs(if arguments.quick { 5 } else { 65 }));
-        figures.add(&format!("topics: CPU idle, {topics}"), "% of a core", idle.cpu_percent);
+        metrics.add(&format!("topics: CPU idle, {topics}"), "% of a core", idle.cpu_percent);
     }
     drop(one);
-    restarts(arguments, figures, &mut many);
+    restarts(arguments, metrics, &mut many);
 }
 
 /// Stop and start, then load, a crash and the start after it.
-fn restarts(arguments: &Arguments, figures: &mut Figures, many: &mut Deployment) {
-    figures.add("topics: stop", "s", many.stop_brokers().as_secs_f64());
+fn restarts(arguments: &Arguments, metrics: &mut MetricValues, many: &mut Deployment) {
+    metrics.add("topics: stop", "s", many.stop_brokers().as_secs_f64());
     many.start_brokers();
-    figures.add("topics: ready after a stop", "s", many.ready.as_secs_f64());
-    figures.add("topics: memory after a start", "MiB", memory(many));
-    figures.add("topics: CPU of a start", "s", many.usage().cpu.as_secs_f64());
+    metrics.add("topics: ready after a stop", "s", many.ready.as_secs_f64());
+    metrics.add("topics: memory after a start", "MiB", memory(many));
+    metrics.add("topics: CPU of a start", "s", many.usage().cpu.as_secs_f64());
     let load = send(arguments, many, "t", arguments.topics, Mode::Async);
-    figures.add("topics: messages before kill -9", "", load.messages);
+    metrics.add("topics: messages before kill -9", "", load.messages);
     many.kill_brokers();
     many.start_brokers();
-    figures.add("topics: ready after kill -9", "s", many.ready.as_secs_f64());
+    metrics.add("topics: ready after kill -9", "s", many.ready.as_secs_f64());
 }
 
 /// The topics are there when this returns, each with one message at most.
@@ -115,10 +115,10 @@ fn settle(arguments: &Arguments, one: &Deployment, many: &Deployment) {
     for (deployment, topics) in [(one, 1), (many, arguments.topics)] {
         fill(arguments, deployment, topics, arguments.topics * arguments.queues * 2);
     }
-    let began = Instant::now();
+    let started_at = Instant::now();
     // Consume queues are settled every 60 s.
-    let least = Duration::from_secs(60);
-    while began.elapsed() < least {
+    let min_wait = Duration::from_secs(60);
+    while started_at.elapsed() < min_wait {
         std::thread::sleep(Duration::from_millis(500));
     }
     for (deployment, topics) in [(one, 1), (many, arguments.topics)] {
@@ -127,7 +127,7 @@ fn settle(arguments: &Arguments, one: &Deployment, many: &Deployment) {
     }
 }
 
-fn run(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32, more: &[String]) -> Load {
+fn run(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32, extra_options: &[String]) -> Load {
     let program = arguments.generator.clone().unwrap_or_else(|| env!("CARGO_BIN_EXE_mqcontainer").into());
     let mut options: Vec<String> =
         ["send", "--namesrv", &deployment.namesrv, "--topic", topic, "--size", "1KiB"].map(str::to_owned).into();
@@ -137,11 +137,11 @@ fn run(arguments: &Arguments, deployment: &Deployment, topic: &str, topics: u32,
         ["--server-pid", &deployment.pids()],
     ];
     options.extend(shared.concat().into_iter().map(str::to_owned));
-    options.extend_from_slice(more);
+    options.extend_from_slice(extra_options);
     Generator::start(&program, deployment.directory(), "load", &options).load().expect("a load that works")
 }
 
 /// Growth for each, in KiB.
-fn per(before: f64, after: f64, count: u32) -> f64 {
+fn kib_per_item(before: f64, after: f64, count: u32) -> f64 {
     (after - before) * 1024.0 / f64::from(count)
 }

@@ -15,21 +15,21 @@ const MESSAGE: [u8; 1200] = [b'x'; 1200];
 const HEADER: [u8; 300] = [b'x'; 300];
 
 /// Microseconds of CPU for a message that is read, written, answered and given to a consumer who asks again, 2,000 times a second.
-pub fn quiet() -> f64 {
+pub fn low_load() -> f64 {
     const MESSAGES: u32 = 8_000;
-    let port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let [[mut producer, from_producer], [mut consumer, from_consumer]] = [(); 2].map(|()| {
-        let ends = [TcpStream::connect(port.local_addr().unwrap()).unwrap(), port.accept().unwrap().0];
-        ends.iter().for_each(|end| end.set_nodelay(true).unwrap());
-        ends
+        let sockets = [TcpStream::connect(listener.local_addr().unwrap()).unwrap(), listener.accept().unwrap().0];
+        sockets.iter().for_each(|end| end.set_nodelay(true).unwrap());
+        sockets
     });
     std::thread::spawn(move || {
         while consumer.write_all(&HEADER).is_ok() && consumer.read_exact(&mut [0; MESSAGE.len()]).is_ok() {}
     });
     std::thread::spawn(move || {
-        let began = Instant::now();
+        let started_at = Instant::now();
         for number in 0..MESSAGES {
-            std::thread::sleep((Duration::from_micros(500) * number).saturating_sub(began.elapsed()));
+            std::thread::sleep((Duration::from_micros(500) * number).saturating_sub(started_at.elapsed()));
             producer.write_all(&MESSAGE).unwrap();
             producer.read_exact(&mut [0; HEADER.len()]).unwrap();
         }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{median, show};
+use harness::figures::{median, format_number};
 use harness::flood;
 use harness::generator::{self, Generator};
 use harness::machine::Machine;
@@ -51,12 +51,12 @@ struct Arguments {
 /// Puts a load on a broker; how many messages that was.
 type Load = fn(&Deployment) -> f64;
 
-const QUIET: &str = "2,000 sends/s with a waiting consumer";
+const LOW_LOAD: &str = "2,000 sends/s with a waiting consumer";
 const BATCH: &str = "in a batch of 64";
 
 /// The light ones first: what floods leave to be done would be counted for them.
 const LOADS: [(&str, Load); 5] = [
-    (QUIET, |broker| {
+    (LOW_LOAD, |broker| {
         let consumer = consume(broker, "--connections 1 --from last --duration 4s");
         let sent = messages(start(broker, "send --connections 1 --rate 2000 --duration 4s"));
         assert!((0.9..1.1).contains(&(messages(consumer) / sent)), "the consumer has not read what was sent");
@@ -69,9 +69,9 @@ const LOADS: [(&str, Load); 5] = [
 ];
 
 fn start(broker: &Deployment, line: &str) -> Generator {
-    let words: Vec<&str> =
+    let arguments: Vec<&str> =
         line.split(' ').chain(["--warmup", "0s", "--topic", TOPIC, "--namesrv", &broker.namesrv]).collect();
-    Generator::start(Path::new(PROGRAM), broker.directory(), words[0], &words)
+    Generator::start(Path::new(PROGRAM), broker.directory(), arguments[0], &arguments)
 }
 
 /// As a new group: a known one would go on where it was, so each side would read something else, and at last nothing.
@@ -110,28 +110,28 @@ fn deploy(kind: Kind, server: PathBuf) -> Deployment {
 fn measure(broker: &mut Deployment, load: Load) -> (f64, Option<f64>) {
     broker.resume();
     let (cpu, turns) = (broker.usage().cpu, broker.turn_seconds());
-    let each = 1e6 / load(broker);
-    let cpu = (broker.usage().cpu - cpu).as_secs_f64() * each;
-    let turns = broker.turn_seconds().zip(turns).map(|(after, before)| (after - before) * each);
+    let micros_per_message = 1e6 / load(broker);
+    let cpu = (broker.usage().cpu - cpu).as_secs_f64() * micros_per_message;
+    let turns = broker.turn_seconds().zip(turns).map(|(after, before)| (after - before) * micros_per_message);
     broker.pause();
     (cpu, turns)
 }
 
 fn main() {
     let arguments = Arguments::parse();
-    let mut sides = vec![("this build", deploy(Kind::OneContainer, PROGRAM.into()))];
-    sides.extend(arguments.before.map(|program| ("before", deploy(Kind::OneContainer, program))));
-    sides.extend(arguments.java.then(|| ("Java", deploy(Kind::JavaContainer, PROGRAM.into()))));
+    let mut servers = vec![("this build", deploy(Kind::OneContainer, PROGRAM.into()))];
+    servers.extend(arguments.before.map(|program| ("before", deploy(Kind::OneContainer, program))));
+    servers.extend(arguments.java.then(|| ("Java", deploy(Kind::JavaContainer, PROGRAM.into()))));
     println!(
         "{}\n\n| load | server | CPU, us | in the turn, us | this build's share |\n|---|---|---|---|---|",
         Machine::now().line()
     );
     for (name, load) in LOADS {
-        let takes_part = sides.iter_mut().filter(|(_, broker)| name == QUIET || !broker.kind.is_java());
-        let mut runs: Vec<_> = takes_part.map(|side| (side, (Vec::new(), Vec::new()))).collect();
-        let mut bare = Vec::new();
+        let participants = servers.iter_mut().filter(|(_, broker)| name == LOW_LOAD || !broker.kind.is_java());
+        let mut runs: Vec<_> = participants.map(|server| (server, (Vec::new(), Vec::new()))).collect();
+        let mut baseline = Vec::new();
         for round in 0..arguments.rounds {
-            bare.extend((name == QUIET).then(bare::quiet).or_else(|| (name == BATCH).then(bare::write)));
+            baseline.extend((name == LOW_LOAD).then(bare::low_load).or_else(|| (name == BATCH).then(bare::write)));
             // Whoever comes second finds the pages that the first has left to be written, so each is first in turn.
             let count = runs.len();
             for number in 0..count {
@@ -139,18 +139,18 @@ fn main() {
                 samples.extend([measure(broker, load)]);
             }
         }
-        let own: Vec<f64> = runs[0].1.0.clone();
-        for ((side, _), (cpu, turns)) in runs {
-            let share = median(own.iter().zip(&cpu).map(|(own, other)| own / other).collect()).unwrap();
+        let this_build: Vec<f64> = runs[0].1.0.clone();
+        for ((server, _), (cpu, turns)) in runs {
+            let share = median(this_build.iter().zip(&cpu).map(|(this_build, other)| this_build / other).collect()).unwrap();
             let [cpu, turns] =
-                [cpu, turns.into_iter().flatten().collect()].map(|all| median(all).map_or("-".to_owned(), show));
-            println!("| {name} | {side} | {cpu} | {turns} | {share:.2} |");
+                [cpu, turns.into_iter().flatten().collect()].map(|all| median(all).map_or("-".to_owned(), format_number));
+            println!("| {name} | {server} | {cpu} | {turns} | {share:.2} |");
         }
-        if let Some(cpu) = median(bare) {
+        if let Some(cpu) = median(baseline) {
             println!(
                 "| {name} | only its {} | {} | - | - |",
                 if name == BATCH { "write" } else { "system calls" },
-                show(cpu)
+                format_number(cpu)
             );
         }
     }

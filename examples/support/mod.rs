@@ -31,7 +31,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub type Outcome<T> = Result<T, Box<dyn Error>>;
+pub type ExampleResult<T> = Result<T, Box<dyn Error>>;
 
 /// Longest wait for anything that must happen; never a measure of speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ pub fn broker_table(name: &str, port: u16) -> String {
 }
 
 /// Members of one DLedger group with these ports for clients, in the order of their numbers; each speaks to the others one port above.
-pub fn member_tables(name: &str, ports: &[u16], folder: &Path) -> Vec<String> {
+pub fn member_tables(name: &str, ports: &[u16], dir: &Path) -> Vec<String> {
     let peer = |(number, port): (usize, &u16)| format!("n{number}-127.0.0.1:{}", port + 1);
     let peers: Vec<String> = ports.iter().enumerate().map(peer).collect();
     let table = |(number, port): (usize, &u16)| {
@@ -56,7 +56,7 @@ pub fn member_tables(name: &str, ports: &[u16], folder: &Path) -> Vec<String> {
              storePathRootDir = \"{}/${{brokerName}}-${{brokerId}}\"\n",
             broker_table(name, *port),
             peers.join(";"),
-            folder.display()
+            dir.display()
         )
     };
     ports.iter().enumerate().map(table).collect()
@@ -73,76 +73,76 @@ pub fn java_conf(name: &str, port: u16, store: &Path) -> String {
 }
 
 /// A running container.
-pub struct Running {
+pub struct RunningContainer {
     pub container: Container,
-    pub folder: TempDir,
+    pub dir: TempDir,
     pub admin: String,
     pub namesrv: String,
     _env: Env,
 }
 
-impl Running {
+impl RunningContainer {
     /// Starts a container with a NameServer, HTTP and the brokers of these tables, and waits until each has served or failed.
-    pub async fn start(brokers: &str) -> Outcome<Running> {
-        Running::start_in(tempfile::tempdir()?, brokers).await
+    pub async fn start(brokers: &str) -> ExampleResult<RunningContainer> {
+        RunningContainer::start_in(tempfile::tempdir()?, brokers).await
     }
 
-    /// Like [`Running::start`], in the given directory.
-    pub async fn start_in(folder: TempDir, brokers: &str) -> Outcome<Running> {
+    /// Like [`RunningContainer::start`], in the given directory.
+    pub async fn start_in(dir: TempDir, brokers: &str) -> ExampleResult<RunningContainer> {
         let (admin, namesrv) = (free_port(), free_port());
-        let text = configuration(folder.path(), admin, namesrv, brokers);
+        let text = configuration(dir.path(), admin, namesrv, brokers);
         let outside = container::outside();
-        let (config, _warnings) = Config::load(&folder.path().join("container.toml"), text.as_bytes(), &outside)?;
+        let (config, _warnings) = Config::load(&dir.path().join("container.toml"), text.as_bytes(), &outside)?;
         let env = container::environment(&config.container)?;
         let container = Container::start(config, outside, &env).await?;
         container.settled().await;
         let (admin, namesrv) = (format!("127.0.0.1:{admin}"), format!("127.0.0.1:{namesrv}"));
-        Ok(Running { container, folder, admin, namesrv, _env: env })
+        Ok(RunningContainer { container, dir, admin, namesrv, _env: env })
     }
 
     /// A file in the container's folder.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// GET of one page: status and body.
-    pub async fn page(&self, path: &str) -> Outcome<(u16, String)> {
+    pub async fn http_get(&self, path: &str) -> ExampleResult<(u16, String)> {
         get(self.container.http_address().ok_or("there is no [http]")?, path).await
     }
 
     /// Stops in order; gives the folder back.
     pub async fn stop(self) -> TempDir {
         self.container.stop().await;
-        self.folder
+        self.dir
     }
 }
 
 /// The configuration of a container that keeps everything in `folder`.
-pub fn configuration(folder: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
-    let folder = folder.display();
+pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
+    let dir = dir.display();
     format!(
         "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n\
          [http]\nlisten = \"127.0.0.1:0\"\n\
-         [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{folder}/kvConfig.json\"\n\
+         [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
-         storePathRootDir = \"{folder}/${{brokerName}}\"\n{brokers}"
+         storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
     )
 }
 
 /// GET of one page: status and body.
-pub async fn get(address: SocketAddr, path: &str) -> Outcome<(u16, String)> {
+pub async fn get(address: SocketAddr, path: &str) -> ExampleResult<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
     let head = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
-    let mut answer = String::new();
-    tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answer)).await??;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("not HTTP")?;
+    let mut response = String::new();
+    tokio::time::timeout(DEADLINE, stream.read_to_string(&mut response)).await??;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("not HTTP")?;
     let status = head.split(' ').nth(1).ok_or("no status")?.parse()?;
     Ok((status, body.to_owned()))
 }
 
 /// A client of brokers, NameServers and containers.
-pub struct Peer {
+pub struct TestClient {
     client: Client,
 }
 
@@ -154,42 +154,42 @@ pub struct Refused {
     pub remark: String,
 }
 
-impl Peer {
-    pub fn new() -> Peer {
+impl TestClient {
+    pub fn new() -> TestClient {
         let transport = Transport::new(Limits::default());
-        Peer { client: Client::new(&"peer".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
+        TestClient { client: Client::new(&"peer".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
     }
 
     /// The answer, whatever its code.
-    pub async fn ask(&self, address: &str, command: Command) -> Outcome<Command> {
+    pub async fn call_unchecked(&self, address: &str, command: Command) -> ExampleResult<Command> {
         Ok(self.client.call(address, command, DEADLINE).await?)
     }
 
     /// The answer if its code is 0.
-    pub async fn call(&self, address: &str, command: Command) -> Outcome<Command> {
-        let answer = self.ask(address, command).await?;
-        if answer.code != response::SUCCESS {
-            return Err(Box::new(Refused { code: answer.code, remark: answer.remark.unwrap_or_default() }));
+    pub async fn call(&self, address: &str, command: Command) -> ExampleResult<Command> {
+        let response = self.call_unchecked(address, command).await?;
+        if response.code != response::SUCCESS {
+            return Err(Box::new(Refused { code: response.code, remark: response.remark.unwrap_or_default() }));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends one message to queue 0; returns its queue offset.
-    pub async fn send(&self, broker: &str, topic: &str, body: &str) -> Outcome<QueueOffset> {
-        let answer = self.call(broker, send_command(topic, None, Bytes::copy_from_slice(body.as_bytes()))).await?;
-        Ok(SendResponse::decode(&answer.ext)?.queue_offset)
+    pub async fn send(&self, broker: &str, topic: &str, body: &str) -> ExampleResult<QueueOffset> {
+        let response = self.call(broker, send_command(topic, None, Bytes::copy_from_slice(body.as_bytes()))).await?;
+        Ok(SendResponse::decode(&response.ext)?.queue_offset)
     }
 
     /// The bodies of up to 32 messages of queue 0.
-    pub async fn pull(&self, broker: &str, topic: &str, from: QueueOffset) -> Outcome<Vec<String>> {
+    pub async fn pull(&self, broker: &str, topic: &str, from: QueueOffset) -> ExampleResult<Vec<String>> {
         let command = pull_command(topic, from);
-        let answer = self.ask(broker, command).await?;
-        match answer.code {
+        let response = self.call_unchecked(broker, command).await?;
+        match response.code {
             response::SUCCESS => {}
             response::PULL_NOT_FOUND | response::PULL_RETRY_IMMEDIATELY => return Ok(Vec::new()),
-            code => return Err(Box::new(Refused { code, remark: answer.remark.unwrap_or_default() })),
+            code => return Err(Box::new(Refused { code, remark: response.remark.unwrap_or_default() })),
         }
-        let body = answer.body.to_bytes();
+        let body = response.body.to_bytes();
         let mut bodies = Vec::new();
         for record in records(&body, BodyCrc::Check) {
             bodies.push(String::from_utf8_lossy(record?.body).into_owned());
@@ -198,10 +198,10 @@ impl Peer {
     }
 
     /// Pulls until `wanted` messages are there; a message can be read a moment after it was sent.
-    pub async fn pull_all(&self, broker: &str, topic: &str, wanted: usize) -> Outcome<Vec<String>> {
+    pub async fn pull_all(&self, broker: &str, topic: &str, count: usize) -> ExampleResult<Vec<String>> {
         let mut bodies = Vec::new();
         let all = async {
-            while bodies.len() < wanted {
+            while bodies.len() < count {
                 let more = self.pull(broker, topic, QueueOffset(i64::try_from(bodies.len())?)).await?;
                 if more.is_empty() {
                     tokio::time::sleep(Duration::from_millis(5)).await;
@@ -215,21 +215,21 @@ impl Peer {
     }
 
     /// What a NameServer says of a topic.
-    pub async fn route_data(&self, namesrv: &str, topic: &str) -> Outcome<TopicRouteData> {
+    pub async fn route_data(&self, namesrv: &str, topic: &str) -> ExampleResult<TopicRouteData> {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-        let answer = self.call(namesrv, command).await?;
-        Ok(json::from_java(&answer.body.to_bytes())?)
+        let response = self.call(namesrv, command).await?;
+        Ok(json::from_java(&response.body.to_bytes())?)
     }
 
     /// How replication of a broker is doing (907, `mqadmin haStatus`).
-    pub async fn ha_status(&self, broker: &str) -> Outcome<HaRuntimeInfo> {
+    pub async fn ha_status(&self, broker: &str) -> ExampleResult<HaRuntimeInfo> {
         let command = Command { code: request::GET_BROKER_HA_STATUS, ..Command::default() };
         Ok(json::from_java(&self.call(broker, command).await?.body.to_bytes())?)
     }
 
     /// The addresses of the masters that serve a topic, by broker name, as a client would find them.
-    pub async fn route(&self, namesrv: &str, topic: &str) -> Outcome<Vec<(String, String)>> {
+    pub async fn route(&self, namesrv: &str, topic: &str) -> ExampleResult<Vec<(String, String)>> {
         let route = self.route_data(namesrv, topic).await?;
         let mut masters: Vec<(String, String)> = route
             .broker_datas
@@ -241,25 +241,25 @@ impl Peer {
     }
 
     /// 902 with a file on the container's host; returns the answer, whatever its code.
-    pub async fn add_broker(&self, admin: &str, conf: &Path) -> Outcome<Command> {
+    pub async fn add_broker(&self, admin: &str, conf: &Path) -> ExampleResult<Command> {
         let mut command = Command { code: request::ADD_BROKER, ..Command::default() };
         let conf = conf.display().to_string();
         AddBrokerRequest { config_path: Some(&conf) }.encode(&mut command.ext);
-        self.ask(admin, command).await
+        self.call_unchecked(admin, command).await
     }
 
     /// 903; returns the answer, whatever its code.
-    pub async fn remove_broker(&self, admin: &str, name: &str) -> Outcome<Command> {
+    pub async fn remove_broker(&self, admin: &str, name: &str) -> ExampleResult<Command> {
         self.remove_broker_id(admin, name, 0).await
     }
 
     /// The same of another id than a master's; of a member of a DLedger group its number.
-    pub async fn remove_broker_id(&self, admin: &str, name: &str, id: i64) -> Outcome<Command> {
+    pub async fn remove_broker_id(&self, admin: &str, name: &str, id: i64) -> ExampleResult<Command> {
         let mut command = Command { code: request::REMOVE_BROKER, ..Command::default() };
         let header =
             RemoveBrokerRequest { broker_name: name, broker_cluster_name: "DefaultCluster", broker_id: BrokerId(id) };
         header.encode(&mut command.ext);
-        self.ask(admin, command).await
+        self.call_unchecked(admin, command).await
     }
 }
 
@@ -313,11 +313,11 @@ pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
 }
 
 /// Waits until `condition` holds.
-pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
+pub async fn wait_until<F: Future<Output = bool>>(description: &str, mut condition: impl FnMut() -> F) {
     let waiting = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {what}");
+    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {description}");
 }

@@ -9,10 +9,10 @@ use mqcontainer::container::{self, Exit};
 use mqcontainer::observe::logs;
 use rustix::process::{Pid, Signal};
 
-use super::Outcome;
+use super::ExampleResult;
 
 /// What `mqcontainer -c FILE` does, for an example that starts itself again.
-pub fn run_container(file: &Path) -> Outcome<()> {
+pub fn run_container(file: &Path) -> ExampleResult<()> {
     logs::start(Some("error"), None)?;
     let outside = container::outside();
     let (config, _warnings) = Config::load(file, &std::fs::read(file)?, &outside)?;
@@ -30,7 +30,7 @@ pub struct Process {
 impl Process {
     /// Runs `command`, which runs a container, and waits for its startup summary. Returns the output so far too. A
     /// DLedger group may elect its leader a little later.
-    pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
+    pub fn start_unchecked(command: &mut Command) -> ExampleResult<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
         let process = Process { child };
@@ -45,14 +45,14 @@ impl Process {
     }
 
     /// SIGKILL: nothing is flushed, nothing is said.
-    pub fn kill(mut self) -> Outcome<()> {
+    pub fn kill(mut self) -> ExampleResult<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
     /// SIGTERM, and a clean end.
-    pub fn stop(mut self) -> Outcome<()> {
+    pub fn stop(mut self) -> ExampleResult<()> {
         rustix::process::kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         let status = self.child.wait()?;
         if status.success() { Ok(()) } else { Err(format!("not a clean stop: {status}").into()) }

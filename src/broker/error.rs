@@ -5,7 +5,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::HeaderError;
 use crate::protocol::headers::pull::{PullResponse, forbidden_type};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
-use crate::replication::ack::NotEnough;
+use crate::replication::ack::NotEnoughReplicas;
 use crate::store::AppendError;
 
 /// Why a request was refused.
@@ -30,7 +30,7 @@ pub enum Error {
     },
     /// The code belongs to something that this program leaves out.
     #[error(" request type {code} not supported: {why}")]
-    LeftOut {
+    Unsupported {
         /// Request code.
         code: i32,
         /// What that is, and what there is instead.
@@ -144,7 +144,7 @@ pub enum Error {
     },
     /// A slave is asked to end a transaction or to recall a timer.
     #[error("this broker is a slave of {broker}: transactions are ended and timers recalled at the master")]
-    SlaveDoesNotSettle {
+    MasterOnlyOperation {
         /// Its name.
         broker: String,
     },
@@ -152,13 +152,13 @@ pub enum Error {
     #[error(
         "service not available now: this broker joins its group and waits for {waits_for}; the client retries elsewhere"
     )]
-    Joining {
+    PreOnline {
         /// What it waits for.
         waits_for: String,
     },
     /// No other master took the message.
     #[error("no master available along with {broker}: {reason}")]
-    NoMasterNear {
+    NoMasterAvailable {
         /// Its address.
         broker: String,
         /// Why.
@@ -172,7 +172,7 @@ pub enum Error {
     },
     /// Only one broker of a name keeps track of popped messages.
     #[error("service not available now: this broker is a slave of {broker}; pop and acknowledge at the master")]
-    SlaveDoesNotPop {
+    PopOnSlave {
         /// Its name.
         broker: String,
     },
@@ -344,7 +344,7 @@ pub enum Error {
     },
     /// Too few followers keep up; nothing was stored.
     #[error(transparent)]
-    NotEnoughReplicas(#[from] NotEnough),
+    NotEnoughReplicas(#[from] NotEnoughReplicas),
     /// Too much is under way already.
     #[error("[OVERLOAD]{reason}")]
     Busy {
@@ -353,7 +353,7 @@ pub enum Error {
     },
     /// It has waited too long behind the log, or would.
     #[error("{reason}")]
-    Late {
+    FastFailure {
         /// In Java's words.
         reason: String,
     },
@@ -386,20 +386,20 @@ impl Error {
             | Error::Body { .. }
             | Error::Failed { .. }
             | Error::Read { .. }
-            | Error::NoMasterNear { .. } => response::SYSTEM_ERROR,
+            | Error::NoMasterAvailable { .. } => response::SYSTEM_ERROR,
             Error::MessageNotFound { .. } | Error::FilterUnsupported { .. } => response::SYSTEM_ERROR,
             Error::TimerDisabled | Error::TableFull { .. } | Error::NotEnoughReplicas(_) => response::SYSTEM_ERROR,
             Error::TimerCongested { .. } => response::SYSTEM_ERROR,
             Error::RecallDisabled => response::NO_PERMISSION,
             Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,
             Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,
-            Error::CodeUnknown { .. } | Error::LeftOut { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
-            Error::Busy { .. } | Error::Late { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
-            Error::SlaveDoesNotSettle { .. } => response::SLAVE_NOT_AVAILABLE,
+            Error::CodeUnknown { .. } | Error::Unsupported { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
+            Error::Busy { .. } | Error::FastFailure { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
+            Error::MasterOnlyOperation { .. } => response::SLAVE_NOT_AVAILABLE,
             Error::SlaveNotWritable { .. }
             | Error::NotLeader { .. }
             | Error::NotMaster { .. }
-            | Error::Joining { .. } => response::SERVICE_NOT_AVAILABLE,
+            | Error::PreOnline { .. } => response::SERVICE_NOT_AVAILABLE,
             Error::TopicIllegal { .. } | Error::GroupIllegal { .. } => response::INVALID_PARAMETER,
             Error::QueueIllegal { .. } | Error::InvalidParameter { .. } => response::INVALID_PARAMETER,
             Error::TopicReserved { .. }
@@ -424,7 +424,7 @@ impl Error {
             Error::SubscriptionIllegal { .. } => response::SUBSCRIPTION_PARSE_FAILED,
             Error::FilterNotExist { .. } => response::FILTER_DATA_NOT_EXIST,
             Error::MessageIllegal { .. } => response::MESSAGE_ILLEGAL,
-            Error::SlaveDoesNotPop { .. } => response::SERVICE_NOT_AVAILABLE,
+            Error::PopOnSlave { .. } => response::SERVICE_NOT_AVAILABLE,
             Error::NoMessage { .. } => response::NO_MESSAGE,
             Error::NotFound { .. } => response::QUERY_NOT_FOUND,
             Error::ConsumerNotOnline { .. } => response::CONSUMER_NOT_ONLINE,
@@ -436,17 +436,17 @@ impl Error {
     /// The answer to a refused request.
     #[must_use]
     pub fn to_response(&self) -> Command {
-        let mut answer = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };
+        let mut command = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };
         let forbidden = match self {
             Error::BrokerNotReadable { .. } => forbidden_type::BROKER,
             Error::GroupDisabled { .. } => forbidden_type::GROUP,
             Error::TopicNotReadable { .. } => forbidden_type::TOPIC,
             Error::BroadcastForbidden { .. } => forbidden_type::BROADCASTING,
             Error::GroupForbidden { .. } => forbidden_type::SUBSCRIPTION,
-            _ => return answer,
+            _ => return command,
         };
-        PullResponse { forbidden_type: Some(forbidden), ..PullResponse::default() }.encode(&mut answer.ext);
-        answer
+        PullResponse { forbidden_type: Some(forbidden), ..PullResponse::default() }.encode(&mut command.ext);
+        command
     }
 }
 
@@ -459,13 +459,13 @@ fn append_code(error: &AppendError) -> i32 {
         AppendError::Poisoned(_) | AppendError::DiskFull(_) | AppendError::NotWritable => {
             response::SERVICE_NOT_AVAILABLE
         }
-        AppendError::NotLeading | AppendError::Changing => response::SERVICE_NOT_AVAILABLE,
+        AppendError::NotLeading | AppendError::Busy => response::SERVICE_NOT_AVAILABLE,
         // No client sends these bytes.
         AppendError::NotFollowing
         | AppendError::NotAtEnd { .. }
         | AppendError::NotFileStart { .. }
-        | AppendError::CutOutside { .. }
-        | AppendError::CutCommitted { .. }
-        | AppendError::Damaged { .. } => response::SYSTEM_ERROR,
+        | AppendError::TruncateOutOfRange { .. }
+        | AppendError::TruncateBelowCommitted { .. }
+        | AppendError::Corrupt { .. } => response::SYSTEM_ERROR,
     }
 }

@@ -66,20 +66,20 @@ pub mod send;
 mod testing;
 pub mod transactions;
 
-pub use ha::acting_master::escape::Escaped;
+pub use ha::acting_master::escape::EscapeRequest;
 pub use ha::controller_mode::{ReplicaRole, ReplicaStatus};
 pub use ha::dledger::RaftStatus;
 pub use ha::member_group::follower_id;
 pub use ha::member_group::{Members, Presence};
-pub use ha::replication::catch_up::{Copying, Original};
+pub use ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 pub use ha::slave_sync::Fetched;
 pub use ha::upstream::Upstream;
 pub use metrics::snapshot::Snapshot;
 pub use runtime::actor::LocalLinks;
-pub use runtime::handle::{Exit, Handle, Started};
-pub use runtime::readers::{delayed_units, offsets_of_time};
+pub use runtime::handle::{Exit, Handle, StartedBroker};
+pub use runtime::readers::{read_delayed_entries, offsets_by_time};
 pub use runtime::replication_tasks::link_options;
-pub use runtime::startup::{Links, NameServers, StartError, copies_anew, open, owner, start};
+pub use runtime::startup::{PeerChannels, NameServers, StartError, needs_resync, open, owner, start};
 
 // Former paths of public modules, kept for existing users of the library. This crate uses the current paths only.
 #[doc(hidden)]

@@ -21,103 +21,103 @@ use crate::replication::link::local::LocalLink;
 
 /// The masters of this process, by cluster and name.
 #[derive(Clone, Debug)]
-pub(crate) struct Masters {
-    known: watch::Sender<Neighbours>,
+pub(crate) struct LocalMasters {
+    by_name: watch::Sender<LocalMasterTable>,
 }
 
 /// By cluster and name.
-pub(crate) type Neighbours = BTreeMap<(String, String), Neighbour>;
+pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 
 /// A master of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Neighbour {
+pub(crate) struct LocalMaster {
     /// How this process reaches it.
     upstream: Upstream,
     /// How it calls itself: for requests and for the log.
     advertised: [String; 2],
     /// It has joined its group.
-    serves: bool,
+    is_online: bool,
 }
 
 /// A master that may take messages of others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Other {
+pub(crate) struct EscapeTarget {
     /// Its broker name.
     pub(crate) name: String,
     /// `ip:port` for requests.
     pub(crate) address: String,
 }
 
-impl Masters {
-    pub(crate) fn new() -> Masters {
-        Masters { known: watch::Sender::new(BTreeMap::new()) }
+impl LocalMasters {
+    pub(crate) fn new() -> LocalMasters {
+        LocalMasters { by_name: watch::Sender::new(BTreeMap::new()) }
     }
 
     /// Signals whenever a master comes, begins to serve or ends.
-    pub(crate) fn changes(&self) -> watch::Receiver<Neighbours> {
-        self.known.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<LocalMasterTable> {
+        self.by_name.subscribe()
     }
 
     /// A broker takes links, or has joined its group; only a master is noted.
-    pub(crate) fn came(&self, broker: &config::Broker, bind: IpAddr, local_link: &LocalLink, serves: bool) {
+    pub(crate) fn register(&self, broker: &config::Broker, bind: IpAddr, local_link: &LocalLink, is_online: bool) {
         if is_master(broker) {
-            let neighbour = Neighbour {
-                upstream: local(broker, bind, local_link),
+            let master = LocalMaster {
+                upstream: local_upstream(broker, bind, local_link),
                 advertised: [broker.client_endpoint(), broker.ha_endpoint()],
-                serves,
+                is_online,
             };
-            self.known.send_modify(|known| drop(known.insert(group(&broker.identity), neighbour)));
+            self.by_name.send_modify(|known| drop(known.insert(group_key(&broker.identity), master)));
         }
     }
 
     /// A broker is not there any more.
-    pub(crate) fn ended(&self, broker: &config::Broker) {
+    pub(crate) fn unregister(&self, broker: &config::Broker) {
         if is_master(broker) {
-            self.known.send_modify(|known| drop(known.remove(&group(&broker.identity))));
+            self.by_name.send_modify(|known| drop(known.remove(&group_key(&broker.identity))));
         }
     }
 
     /// The master of this broker's name, when it is in this process.
-    pub(crate) fn beside(&self, broker: &config::Broker) -> Option<Neighbour> {
-        self.known.borrow().get(&group(&broker.identity)).cloned()
+    pub(crate) fn master_of(&self, broker: &config::Broker) -> Option<LocalMaster> {
+        self.by_name.borrow().get(&group_key(&broker.identity)).cloned()
     }
 
     /// The masters of other names in the same cluster that serve in this process.
-    pub(crate) fn others(&self, broker: &BrokerIdentity) -> Vec<Other> {
-        let known = self.known.borrow();
-        let others = known.iter().filter(|((cluster, name), neighbour)| {
-            *cluster == broker.cluster && *name != broker.name && neighbour.serves
+    pub(crate) fn escape_targets(&self, broker: &BrokerIdentity) -> Vec<EscapeTarget> {
+        let known = self.by_name.borrow();
+        let others = known.iter().filter(|((cluster, name), master)| {
+            *cluster == broker.cluster && *name != broker.name && master.is_online
         });
-        let other = |((_, name), neighbour): (&(String, String), &Neighbour)| {
-            Some(Other { name: name.clone(), address: neighbour.upstream.address.clone()? })
+        let other = |((_, name), master): (&(String, String), &LocalMaster)| {
+            Some(EscapeTarget { name: name.clone(), address: master.upstream.address.clone()? })
         };
         others.filter_map(other).collect()
     }
 }
 
-impl Neighbour {
+impl LocalMaster {
     /// Whether somebody who was told these addresses was told of this master.
-    fn is_at(&self, told: &Upstream) -> bool {
+    fn has_address(&self, reported: &Upstream) -> bool {
         let own = &self.upstream;
-        let is = |told: &Option<String>, own: &Option<String>, advertised: &String| {
-            told.is_some() && (told == own || told.as_ref() == Some(advertised))
+        let matches = |reported: &Option<String>, own: &Option<String>, advertised: &String| {
+            reported.is_some() && (reported == own || reported.as_ref() == Some(advertised))
         };
-        is(&told.address, &own.address, &self.advertised[0])
-            || is(&told.ha_address, &own.ha_address, &self.advertised[1])
+        matches(&reported.address, &own.address, &self.advertised[0])
+            || matches(&reported.ha_address, &own.ha_address, &self.advertised[1])
     }
 }
 
 /// What a slave is to know of its master; `news` is what NameServers say now and did not say before, `known` what it knew.
 pub(crate) fn upstream(
     broker: &config::Broker,
-    beside: Option<&Neighbour>,
-    news: Option<Upstream>,
+    local_master: Option<&LocalMaster>,
+    reported: Option<Upstream>,
     known: Upstream,
 ) -> Upstream {
     if is_master(broker) || broker.is_elected() {
         return known;
     }
-    let mut upstream = choose(beside, news, known, broker.group.acting_master);
+    let mut upstream = choose(local_master, reported, known, broker.group.acting_master);
     if let Some(configured) = &broker.replication.master_ha_address {
         upstream.ha_address = Some(configured.clone());
         upstream.local_link = None;
@@ -127,20 +127,20 @@ pub(crate) fn upstream(
 
 /// A local link leads to a broker of this process, or nowhere. In a group whose slaves act as master nothing is left of a neighbour that has
 /// ended: it comes back by joining, and takes over from its slaves what they have before they copy from it again.
-fn choose(beside: Option<&Neighbour>, news: Option<Upstream>, known: Upstream, acting: bool) -> Upstream {
-    if let Some(neighbour) = beside.filter(|neighbour| neighbour.serves) {
-        return neighbour.upstream.clone();
+fn choose(local_master: Option<&LocalMaster>, reported: Option<Upstream>, known: Upstream, acting_master: bool) -> Upstream {
+    if let Some(master) = local_master.filter(|master| master.is_online) {
+        return master.upstream.clone();
     }
     let has_ended = |local_link: &LocalLink| {
-        beside.is_none_or(|neighbour| neighbour.upstream.local_link.as_ref() != Some(local_link))
+        local_master.is_none_or(|master| master.upstream.local_link.as_ref() != Some(local_link))
     };
     let known = match &known.local_link {
-        Some(local_link) if acting && has_ended(local_link) => Upstream::default(),
+        Some(local_link) if acting_master && has_ended(local_link) => Upstream::default(),
         _ => Upstream { local_link: None, ..known },
     };
-    let upstream = news.unwrap_or(known);
-    match beside.filter(|neighbour| neighbour.is_at(&upstream)) {
-        Some(neighbour) => neighbour.upstream.clone(),
+    let upstream = reported.unwrap_or(known);
+    match local_master.filter(|master| master.has_address(&upstream)) {
+        Some(master) => master.upstream.clone(),
         None => upstream,
     }
 }
@@ -150,19 +150,19 @@ fn is_master(broker: &config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.is_elected()
 }
 
-fn group(identity: &BrokerIdentity) -> (String, String) {
+fn group_key(identity: &BrokerIdentity) -> (String, String) {
     (identity.cluster.clone(), identity.name.clone())
 }
 
 /// Addresses under which this process reaches a broker of its own: `brokerIP1` may be one that only others can use.
-fn local(broker: &config::Broker, bind: IpAddr, local_link: &LocalLink) -> Upstream {
-    let at = |advertised: IpAddr, port| {
+fn local_upstream(broker: &config::Broker, bind: IpAddr, local_link: &LocalLink) -> Upstream {
+    let endpoint = |advertised: IpAddr, port| {
         let ip = if bind.is_unspecified() { advertised } else { bind };
         Some(SocketAddr::new(ip, port).to_string())
     };
     Upstream {
-        address: at(broker.addresses.client, broker.ports.main),
-        ha_address: at(broker.addresses.ha, broker.ports.ha),
+        address: endpoint(broker.addresses.client, broker.ports.main),
+        ha_address: endpoint(broker.addresses.ha, broker.ports.ha),
         local_link: Some(local_link.clone()),
     }
 }
@@ -175,22 +175,22 @@ mod tests {
         Upstream { address: Some(name.to_owned()), ha_address: Some(format!("{name}-ha")), local_link: None }
     }
 
-    fn neighbour(name: &str, local_link: &LocalLink, serves: bool) -> Neighbour {
+    fn master(name: &str, local_link: &LocalLink, is_online: bool) -> LocalMaster {
         let upstream = Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
         let advertised = [format!("{name}-outside"), format!("{name}-ha-outside")];
-        Neighbour { upstream, advertised, serves }
+        LocalMaster { upstream, advertised, is_online }
     }
 
     #[test]
-    fn a_neighbour_that_serves_is_nearer_than_a_name_server_and_what_is_known_stays() {
+    fn online_local_master_is_preferred_over_name_server_and_last_known_master() {
         let local_link = LocalLink::new().0;
-        let check = |beside: Option<Neighbour>, news: Option<&str>, known: Upstream, expected: Upstream| {
-            assert_eq!(choose(beside.as_ref(), news.map(upstream), known, true), expected);
+        let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: Upstream, expected: Upstream| {
+            assert_eq!(choose(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
-        let through_door = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
-        let serving = || Some(neighbour("beside", &local_link, true));
-        let joining = || Some(neighbour("beside", &local_link, false));
-        check(serving(), Some("told"), upstream("known"), through_door("beside"));
+        let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
+        let serving = || Some(master("beside", &local_link, true));
+        let joining = || Some(master("beside", &local_link, false));
+        check(serving(), Some("told"), upstream("known"), with_local_link("beside"));
         check(None, Some("told"), upstream("known"), upstream("told"));
         check(None, None, upstream("known"), upstream("known"));
         check(None, None, Upstream::default(), Upstream::default());
@@ -198,20 +198,20 @@ mod tests {
         check(joining(), None, Upstream::default(), Upstream::default());
         check(joining(), None, upstream("known"), upstream("known"));
         check(joining(), Some("told"), upstream("beside"), upstream("told"));
-        check(joining(), None, upstream("beside"), through_door("beside"));
-        check(joining(), None, upstream("beside-outside"), through_door("beside"));
-        check(joining(), None, through_door("beside"), through_door("beside"));
+        check(joining(), None, upstream("beside"), with_local_link("beside"));
+        check(joining(), None, upstream("beside-outside"), with_local_link("beside"));
+        check(joining(), None, with_local_link("beside"), with_local_link("beside"));
     }
 
     #[test]
-    fn of_a_neighbour_that_has_ended_a_group_with_acting_masters_keeps_nothing() {
-        let check = |beside: Option<Neighbour>, acting: bool, expected: Upstream| {
+    fn stopped_local_master_is_forgotten_in_acting_master_mode() {
+        let check = |local_master: Option<LocalMaster>, acting_master: bool, expected: Upstream| {
             let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("beside") };
-            assert_eq!(choose(beside.as_ref(), None, known, acting), expected);
+            assert_eq!(choose(local_master.as_ref(), None, known, acting_master), expected);
         };
         check(None, false, upstream("beside"));
         check(None, true, Upstream::default());
         // It is back already, and joins.
-        check(Some(neighbour("beside", &LocalLink::new().0, false)), true, Upstream::default());
+        check(Some(master("beside", &LocalLink::new().0, false)), true, Upstream::default());
     }
 }

@@ -5,34 +5,34 @@ use std::net::SocketAddr;
 use super::checked::{Controller, Peer, member};
 use super::error::Error;
 use super::keys::{Kind, Section};
-use super::outside::Outside;
+use super::outside::HostEnv;
 use super::raw::{Document, RawEntry, RawTable};
 use super::recognize::is_toml;
-use super::resolve::{Findings, resolve};
+use super::resolve::{Diagnostics, resolve};
 use super::values::{Value, Values};
 
 /// That of Java's `controller-standalone.conf`.
-const PORT: u16 = 9878;
+const DEFAULT_PORT: u16 = 9878;
 
 /// Each change goes to all of them.
 const PEERS_MAX: usize = 15;
 
-const PEERS: &str = "controllerDLegerPeers";
-const CHANGES: &str = "configStorePath";
-const SELF_ID: &str = "controllerDLegerSelfId";
+const PEERS_KEY: &str = "controllerDLegerPeers";
+const CONFIG_STORE_PATH_KEY: &str = "configStorePath";
+const SELF_ID_KEY: &str = "controllerDLegerSelfId";
 
 /// With `enableControllerInNamesrv` one table configures both, as in Java; what `[controller]` says wins.
 pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     let Some(namesrv) = &mut document.namesrv else { return document };
-    let switch = namesrv.entries.iter().rfind(|entry| entry.key == "enableControllerInNamesrv");
-    if switch.and_then(|entry| Kind::Bool.read(&entry.value)) != Some(Value::Bool(true)) {
+    let enable_entry = namesrv.entries.iter().rfind(|entry| entry.key == "enableControllerInNamesrv");
+    if enable_entry.and_then(|entry| Kind::Bool.read(&entry.value)) != Some(Value::Bool(true)) {
         return document;
     }
-    let is_only_its = |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
-    let is_its = |entry: &&RawEntry| is_only_its(entry) || Section::Controller.key(&entry.key).is_some();
-    let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_its).cloned().collect();
-    namesrv.entries.retain(|entry| !is_only_its(entry));
-    let table = document.controller.get_or_insert(RawTable { place: namesrv.place.clone(), entries: Vec::new() });
+    let is_controller_only = |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
+    let is_controller_entry = |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
+    let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_controller_entry).cloned().collect();
+    namesrv.entries.retain(|entry| !is_controller_only(entry));
+    let table = document.controller.get_or_insert(RawTable { location: namesrv.location.clone(), entries: Vec::new() });
     table.entries.splice(..0, entries);
     document
 }
@@ -41,49 +41,49 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
 pub(super) fn build(
     table: &RawTable,
     container: &Values,
-    outside: &Outside,
-    findings: &mut Findings,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Controller> {
-    let computed = |key: &str, values: &Values| default(key, values, container, outside);
-    let values = resolve(Section::Controller, &table.place, &table.entries, computed, findings)?;
-    let peers: Vec<Peer> = values.list(PEERS).iter().filter_map(|text| Peer::parse(text)).collect();
-    if let Some((key, what)) = contradiction(&values, &peers) {
-        findings.errors.push(Error::Contradiction { place: values.place(key), what });
+    let computed = |key: &str, values: &Values| computed_default(key, values, container, host_env);
+    let values = resolve(Section::Controller, &table.location, &table.entries, computed, diagnostics)?;
+    let peers: Vec<Peer> = values.list(PEERS_KEY).iter().filter_map(|text| Peer::parse(text)).collect();
+    if let Some((key, message)) = find_contradiction(&values, &peers) {
+        diagnostics.errors.push(Error::Contradiction { place: values.location(key), what: message });
         return None;
     }
     if peers.len().is_multiple_of(2) {
         let remark = "an even number of Controllers survives no more failures than one fewer";
-        findings.warnings.push(&values.place(PEERS), PEERS, remark);
+        diagnostics.warnings.push(&values.location(PEERS_KEY), PEERS_KEY, remark);
     }
     Some(Controller::from_values(values))
 }
 
-fn contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, String)> {
+fn find_contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, String)> {
     if !(1..=PEERS_MAX).contains(&peers.len()) {
         return Some((
-            PEERS,
-            format!("{PEERS} has {} members: a group of Controllers has 1 to {PEERS_MAX}", peers.len()),
+            PEERS_KEY,
+            format!("{PEERS_KEY} has {} members: a group of Controllers has 1 to {PEERS_MAX}", peers.len()),
         ));
     }
-    if values.optional_path(CHANGES).is_some_and(|file| is_toml(&file, "")) {
-        return Some((CHANGES, format!("{CHANGES} is written as properties: name a .conf, or leave it out")));
+    if values.optional_path(CONFIG_STORE_PATH_KEY).is_some_and(|file| is_toml(&file, "")) {
+        return Some((CONFIG_STORE_PATH_KEY, format!("{CONFIG_STORE_PATH_KEY} is written as properties: name a .conf, or leave it out")));
     }
     for (index, peer) in peers.iter().enumerate() {
         if peers[..index].iter().any(|other| other.member == peer.member || other.address == peer.address) {
             return Some((
-                PEERS,
-                format!("{PEERS} has the number {} or the address {} twice", peer.member, peer.address),
+                PEERS_KEY,
+                format!("{PEERS_KEY} has the number {} or the address {} twice", peer.member, peer.address),
             ));
         }
     }
-    match values.text(SELF_ID) {
-        own if peers.iter().any(|peer| Some(peer.member) == member(own)) => None,
-        _ if is_jraft(values) && !values.stands(SELF_ID) => Some((
+    match values.text(SELF_ID_KEY) {
+        self_id if peers.iter().any(|peer| Some(peer.member) == member(self_id)) => None,
+        _ if is_jraft(values) && !values.is_set(SELF_ID_KEY) => Some((
             "jRaftServerId",
             "jRaftServerId must be among jRaftInitConf, and jRaftControllerRPCAddr have an address for each".into(),
         )),
-        "" => Some((SELF_ID, format!("{SELF_ID} is missing: which of {PEERS} is this?"))),
-        own => Some((SELF_ID, format!("{SELF_ID} = {own} is not among {PEERS}"))),
+        "" => Some((SELF_ID_KEY, format!("{SELF_ID_KEY} is missing: which of {PEERS_KEY} is this?"))),
+        self_id => Some((SELF_ID_KEY, format!("{SELF_ID_KEY} = {self_id} is not among {PEERS_KEY}"))),
     }
 }
 
@@ -91,28 +91,28 @@ fn is_jraft(values: &Values) -> bool {
     values.text("controllerType") == "jRaft"
 }
 
-fn default(key: &str, values: &Values, container: &Values, outside: &Outside) -> Option<Value> {
-    let bind = if values.stands("bindAddress") { values } else { container }.ip("bindAddress");
+fn computed_default(key: &str, values: &Values, container: &Values, host_env: &HostEnv) -> Option<Value> {
+    let bind = if values.is_set("bindAddress") { values } else { container }.ip("bindAddress");
     Some(match (key, is_jraft(values)) {
         ("bindAddress", _) => Value::Ip(bind),
         ("controllerStorePath", _) => {
-            Value::Path(outside.home().join(format!("{}Controller", values.text("controllerType"))))
+            Value::Path(host_env.home().join(format!("{}Controller", values.text("controllerType"))))
         }
         ("controllerDLegerGroup", false) => Value::Text("controller".to_owned()),
         ("controllerDLegerGroup", true) => Value::Text(values.text("jRaftGroupId").to_owned()),
-        (PEERS, false) => {
-            let host = if bind.is_unspecified() { outside.local_address } else { bind };
-            Value::List(vec![format!("n0-{}", SocketAddr::new(host, PORT))], ';')
+        (PEERS_KEY, false) => {
+            let host = if bind.is_unspecified() { host_env.local_address } else { bind };
+            Value::List(vec![format!("n0-{}", SocketAddr::new(host, DEFAULT_PORT))], ';')
         }
-        (PEERS, true) => {
+        (PEERS_KEY, true) => {
             let addresses = values.list("jRaftControllerRPCAddr").into_iter().enumerate();
             Value::List(addresses.map(|(number, address)| format!("n{number}-{address}")).collect(), ';')
         }
-        (SELF_ID, false) => match values.list(PEERS).as_slice() {
+        (SELF_ID_KEY, false) => match values.list(PEERS_KEY).as_slice() {
             [only] => Value::Text(only.split('-').next()?.to_owned()),
             _ => Value::Text(String::new()),
         },
-        (SELF_ID, true) => {
+        (SELF_ID_KEY, true) => {
             let number = values.list("jRaftInitConf").iter().position(|name| name == values.text("jRaftServerId"));
             Value::Text(number.map(|number| format!("n{number}")).unwrap_or_default())
         }

@@ -28,7 +28,7 @@ This page is written by `mqcontainer check --keys`; a test keeps it equal to the
   the process ends.
 ";
 
-const REFUSED: &str = "
+const REFUSED_SECTION: &str = "
 ## Refused
 
 These are errors unless they have the one value, because ignoring them would lose, hide or expose messages.
@@ -37,21 +37,21 @@ These are errors unless they have the one value, because ignoring them would los
 |---|---|---|---|
 ";
 
-const IGNORED: &str = "\
+const IGNORED_INTRODUCTION: &str = "\
 # Keys without effect
 
 Files of Java brokers have these keys. They are accepted with a warning and do nothing. This page is written by
 `mqcontainer check --ignored-keys`; a test keeps it equal to what the program accepts.
 ";
 
-const IDLE: &str = "
+const NO_EFFECT_SECTION: &str = "
 ## Known to Java, not needed here or not yet
 
 | key | why |
 |---|---|
 ";
 
-const FOLKLORE: &str = "
+const OBSOLETE_SECTION: &str = "
 ## Known from other files
 
 Many published `.conf` files have them, but Java 5 does not read them either.
@@ -60,7 +60,7 @@ Many published `.conf` files have them, but Java 5 does not read them either.
 |---|---|
 ";
 
-const KNOWN_TO_JAVA: &str = "
+const UNIMPLEMENTED_SECTION: &str = "
 ## Known to Java, not implemented
 
 The other names of Java 5.5.0.
@@ -80,10 +80,10 @@ pub fn document() -> String {
             push_row(&mut out, key);
         }
     }
-    out.push_str(REFUSED);
+    out.push_str(REFUSED_SECTION);
     for section in Section::ALL {
         for refused in section.refused() {
-            let allowed = code(refused.allowed);
+            let allowed = code_span(refused.allowed);
             push(
                 &mut out,
                 format_args!("| `{}` | `{}` | {allowed} | {} |\n", refused.name, section.title(), refused.why),
@@ -96,17 +96,17 @@ pub fn document() -> String {
 /// docs/reference/ignored-keys.md.
 #[must_use]
 pub fn ignored_keys() -> String {
-    let mut out = IGNORED.to_owned() + IDLE;
+    let mut out = IGNORED_INTRODUCTION.to_owned() + NO_EFFECT_SECTION;
     for key in Section::ALL.into_iter().flat_map(Section::keys) {
-        if let Some(why) = key.idle {
-            push(&mut out, format_args!("| `{}` | {why} |\n", key.name));
+        if let Some(reason) = key.idle {
+            push(&mut out, format_args!("| `{}` | {reason} |\n", key.name));
         }
     }
-    out.push_str(FOLKLORE);
-    for (name, remark) in Section::ALL.into_iter().flat_map(Section::folklore) {
+    out.push_str(OBSOLETE_SECTION);
+    for (name, remark) in Section::ALL.into_iter().flat_map(Section::obsolete_keys) {
         push(&mut out, format_args!("| `{name}` | {remark} |\n"));
     }
-    out.push_str(KNOWN_TO_JAVA);
+    out.push_str(UNIMPLEMENTED_SECTION);
     for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller] {
         push(&mut out, format_args!("\n### {}\n\n", heading(section)));
         push_names(&mut out, section);
@@ -127,8 +127,8 @@ fn heading(section: Section) -> &'static str {
 
 fn push_row(out: &mut String, key: &Key) {
     let default = match key.default {
-        Default::Value(text) => code(text),
-        Default::Computed(words) => words.to_owned(),
+        Default::Value(text) => code_span(text),
+        Default::Computed(description) => description.to_owned(),
         Default::Required => "must be given".to_owned(),
     };
     let mut kind = key.kind.describe().replace('|', "\\|");
@@ -139,7 +139,7 @@ fn push_row(out: &mut String, key: &Key) {
     push(out, format_args!("| `{}` | {kind} | {default} | {live} | {} |\n", key.name, key.doc));
 }
 
-fn code(text: &str) -> String {
+fn code_span(text: &str) -> String {
     if text.is_empty() { "empty".to_owned() } else { format!("`{text}`") }
 }
 
@@ -165,6 +165,6 @@ fn push_names(out: &mut String, section: Section) {
 }
 
 fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
-    let wrote = out.write_fmt(text);
-    debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+    let result = out.write_fmt(text);
+    debug_assert!(result.is_ok(), "writing into a String does not fail");
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 /// Where a key, table or file stands.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct SourceLocation {
     /// As the user named the file.
     pub file: Arc<Path>,
     /// Counted from 1.
     pub line: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file.display(), self.line)
     }
@@ -23,10 +23,10 @@ impl fmt::Display for Place {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
-    #[error("{}{}: {reason}", at(.place), .path.display())]
+    #[error("{}{}: {reason}", location_prefix(.place), .path.display())]
     Unreadable {
         /// The key that names it; none for the main file.
-        place: Option<Place>,
+        place: Option<SourceLocation>,
         /// The file.
         path: PathBuf,
         /// The operating system's words.
@@ -36,7 +36,7 @@ pub enum Error {
     #[error("{place}: {message}")]
     Syntax {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// The parser's words.
         message: String,
     },
@@ -44,7 +44,7 @@ pub enum Error {
     #[error("{place}: unknown table or key {name}{}", hint(.nearest))]
     UnknownTable {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// Its name.
         name: String,
         /// The known table that looks most like it.
@@ -54,7 +54,7 @@ pub enum Error {
     #[error("{place}: {name} must be written as {expected}")]
     WrongForm {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// Its name.
         name: String,
         /// How it is written.
@@ -64,7 +64,7 @@ pub enum Error {
     #[error("{place}: unknown key {key} in {section}{}", hint_or_section(.nearest, .elsewhere))]
     UnknownKey {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// The key.
         key: String,
         /// The table it stands in.
@@ -75,10 +75,10 @@ pub enum Error {
         elsewhere: Option<&'static str>,
     },
     /// A value of the wrong kind or out of bounds.
-    #[error("{}{key} = {value}: expected {expected}", at(.place))]
+    #[error("{}{key} = {value}: expected {expected}", location_prefix(.place))]
     BadValue {
         /// Where; none for a value from the environment.
-        place: Option<Place>,
+        place: Option<SourceLocation>,
         /// The key.
         key: String,
         /// The value as it stands there.
@@ -90,7 +90,7 @@ pub enum Error {
     #[error("{place}: {key} = {value}: only ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in")]
     BadSubstitution {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// The key.
         key: String,
         /// The value as it stands there.
@@ -100,7 +100,7 @@ pub enum Error {
     #[error("{place}: {key} is missing in {section}")]
     Missing {
         /// The table it should stand in.
-        place: Place,
+        place: SourceLocation,
         /// The key.
         key: &'static str,
         /// The table's name.
@@ -110,7 +110,7 @@ pub enum Error {
     #[error("{place}: {key} = {value}: {why}")]
     Unsupported {
         /// Where.
-        place: Place,
+        place: SourceLocation,
         /// The key.
         key: &'static str,
         /// The value as it stands there.
@@ -122,7 +122,7 @@ pub enum Error {
     #[error("{place}: {what}")]
     Contradiction {
         /// Where the second stands.
-        place: Place,
+        place: SourceLocation,
         /// Both, and the rule.
         what: String,
     },
@@ -130,17 +130,17 @@ pub enum Error {
     #[error("{place}: broker {identity} is already defined at {first}")]
     DuplicateIdentity {
         /// The second.
-        place: Place,
+        place: SourceLocation,
         /// Java's canonical name.
         identity: String,
         /// The first.
-        first: Place,
+        first: SourceLocation,
     },
     /// Two owners of one port.
     #[error("{place}: port {port} is {owner} and already {other} at {first}")]
     PortCollision {
         /// Where the second owner's port stands.
-        place: Place,
+        place: SourceLocation,
         /// The port.
         port: u16,
         /// The second owner.
@@ -148,7 +148,7 @@ pub enum Error {
         /// The first owner.
         other: String,
         /// Where the first owner's port stands.
-        first: Place,
+        first: SourceLocation,
     },
     /// Two store directories that are equal or one inside the other.
     #[error("{0}")]
@@ -202,7 +202,7 @@ pub enum Error {
 impl Error {
     /// Where to look, if it is somewhere.
     #[must_use]
-    pub fn place(&self) -> Option<&Place> {
+    pub fn place(&self) -> Option<&SourceLocation> {
         match self {
             Error::Unreadable { place, .. } | Error::BadValue { place, .. } => place.as_ref(),
             Error::Syntax { place, .. }
@@ -230,7 +230,7 @@ impl Error {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathCollision {
     /// Where the second path stands.
-    pub place: Place,
+    pub place: SourceLocation,
     /// The second path, absolute.
     pub path: PathBuf,
     /// Whose it is.
@@ -242,7 +242,7 @@ pub struct PathCollision {
     /// Whose it is.
     pub other: String,
     /// Where it stands.
-    pub first: Place,
+    pub first: SourceLocation,
 }
 
 impl fmt::Display for PathCollision {
@@ -253,7 +253,7 @@ impl fmt::Display for PathCollision {
     }
 }
 
-fn at(place: &Option<Place>) -> String {
+fn location_prefix(place: &Option<SourceLocation>) -> String {
     place.as_ref().map_or_else(String::new, |place| format!("{place}: "))
 }
 
@@ -287,15 +287,15 @@ impl Errors {
         self.0.push(error);
     }
 
-    fn put_in_order(&mut self) {
+    fn sort_and_dedup(&mut self) {
         self.0.sort_by(|a, b| a.place().cmp(&b.place()));
         // A mistake in [defaults] is found once for each broker.
         self.0.dedup();
     }
 
     /// `value` if there is no problem.
-    pub(crate) fn or<T>(mut self, value: Option<T>) -> Result<T, Errors> {
-        self.put_in_order();
+    pub(crate) fn into_result<T>(mut self, value: Option<T>) -> Result<T, Errors> {
+        self.sort_and_dedup();
         match value {
             Some(value) if self.0.is_empty() => Ok(value),
             _ => {
@@ -322,7 +322,7 @@ impl fmt::Display for Errors {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// Where it stands first.
-    pub place: Place,
+    pub place: SourceLocation,
     /// The key.
     pub key: String,
     /// What about it.
@@ -348,14 +348,14 @@ impl fmt::Display for Warning {
 pub struct Warnings(pub Vec<Warning>);
 
 impl Warnings {
-    pub(crate) fn push(&mut self, place: &Place, key: &str, message: &'static str) {
-        self.push_with(place, key, message, None);
+    pub(crate) fn push(&mut self, place: &SourceLocation, key: &str, message: &'static str) {
+        self.push_with_suggestion(place, key, message, None);
     }
 
-    pub(crate) fn push_with(&mut self, place: &Place, key: &str, message: &'static str, nearest: Option<&'static str>) {
+    pub(crate) fn push_with_suggestion(&mut self, place: &SourceLocation, key: &str, message: &'static str, nearest: Option<&'static str>) {
         match self.0.iter_mut().find(|warning| warning.key == key) {
-            Some(seen) if seen.place == *place => {}
-            Some(seen) => seen.more += 1,
+            Some(existing) if existing.place == *place => {}
+            Some(existing) => existing.more += 1,
             None => self.0.push(Warning { place: place.clone(), key: key.to_owned(), message, nearest, more: 0 }),
         }
     }

@@ -24,18 +24,18 @@ impl Kind {
                 _ => None,
             },
             Kind::Int { .. } | Kind::Bytes { .. } | Kind::Time { .. } => {
-                let (min, max, number) = self.number(raw)?;
+                let (min, max, number) = self.bounds_and_number(raw)?;
                 (min..=max).contains(&number).then_some(Value::Int(number))
             }
             Kind::List(separator) => list(raw, separator),
             // No address has a comma, and many write one for Java's semicolon.
             Kind::Addresses => match raw {
-                RawValue::Text(text) => list_of(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
-                other => list_of(other, is_host_and_port),
+                RawValue::Text(text) => validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
+                other => validated_list(other, is_host_and_port),
             },
-            Kind::Peers => list_of(raw, |text| Peer::parse(text).is_some()),
-            Kind::Members => list_of(raw, |text| member(text).is_some()),
-            Kind::Span { min, max } => span(min, max, raw),
+            Kind::Peers => validated_list(raw, |text| Peer::parse(text).is_some()),
+            Kind::Members => validated_list(raw, |text| member(text).is_some()),
+            Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
                 RawValue::Int(hour) => hours(&hour.to_string()),
                 other => hours(text(other)?),
@@ -47,12 +47,12 @@ impl Kind {
     /// The nearest value within the bounds, of a number that is out of them.
     #[must_use]
     pub fn clamped(&self, raw: &RawValue) -> Option<Value> {
-        let (min, max, number) = self.number(raw)?;
+        let (min, max, number) = self.bounds_and_number(raw)?;
         (!(min..=max).contains(&number)).then(|| Value::Int(number.clamp(min, max)))
     }
 
     /// The bounds, and the number as it is written.
-    fn number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
+    fn bounds_and_number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
         let (min, max, read) = match *self {
             Kind::Int { min, max } => (min, max, number(raw, |text| text.parse().ok())),
             Kind::Bytes { min, max } => (min, max, number(raw, parse_bytes)),
@@ -106,14 +106,14 @@ fn list(raw: &RawValue, separator: char) -> Option<Value> {
 }
 
 /// A list separated by `;` whose elements are all such.
-fn list_of(raw: &RawValue, is_such: impl Fn(&str) -> bool) -> Option<Value> {
+fn validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
     list(raw, ';').filter(|value| match value {
-        Value::List(texts, _) => texts.iter().all(|text| is_such(text)),
+        Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
         _ => false,
     })
 }
 
-fn span(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
+fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
     let Value::List(texts, separator) = list(raw, ';')? else { return None };
     let times: Option<Vec<i64>> = texts.iter().map(|text| parse_time(text, TimeUnit::Millis)).collect();
     match *times? {
@@ -126,8 +126,8 @@ fn span(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
 
 fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
-        let host_is_plausible = !host.is_empty() && !host.contains(char::is_whitespace);
-        host_is_plausible && port.parse::<u16>().is_ok_and(|port| port > 0)
+        let is_valid_host = !host.is_empty() && !host.contains(char::is_whitespace);
+        is_valid_host && port.parse::<u16>().is_ok_and(|port| port > 0)
     })
 }
 

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::checked::{Broker, Config, Container, ContainerPorts, Http, Namesrv};
 use super::controller;
-use super::error::{Error, Errors, Place, Warnings};
+use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::keys::{Kind, Section};
-use super::naming::{Named, Naming};
-use super::outside::Outside;
+use super::naming::{BrokerDeclaration, BrokerDeclarations};
+use super::outside::HostEnv;
 use super::properties::read_properties;
 use super::proxy;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
-use super::recognize::{is_toml, owner};
-use super::resolve::{Findings, broker_default, container_default, namesrv_default, resolve};
+use super::recognize::{is_toml, detect_section};
+use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{check_broker, check_neighbours, check_process_ports, warn_broker, warn_unreachable};
 use super::text::properties;
 use super::values::{Entry, Value, Values};
@@ -22,7 +22,7 @@ use super::values::{Entry, Value, Values};
 pub(super) const INCLUDE: &str = "include";
 
 /// `listenPort` of a broker that has a process to itself.
-const ALONE_PORT: i64 = 10_911;
+const STANDALONE_BROKER_PORT: i64 = 10_911;
 
 /// NameServers, in `[container]` and in a broker's own file.
 const NAMESRV_ADDR: &str = "namesrvAddr";
@@ -32,23 +32,23 @@ impl Config {
     ///
     /// # Errors
     /// Every problem found, in the order of file and line.
-    pub fn load(file: &Path, content: &[u8], outside: &Outside) -> Result<(Config, Warnings), Errors> {
-        let mut findings = Findings::default();
+    pub fn load(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
+        let mut diagnostics = Diagnostics::default();
         let file: Arc<Path> = file.into();
         let text = properties(content);
         let document = if proxy::is_json(&file, &text) {
-            proxy::document(&file, &text, outside, &mut findings.errors)
+            proxy::document(&file, &text, host_env, &mut diagnostics.errors)
         } else if is_toml(&file, &text) {
-            read_toml(&file, content, &mut findings.errors)
+            read_toml(&file, content, &mut diagnostics.errors)
         } else {
-            let document = by_owner(read_properties(&file, &text));
-            document.map_err(|error| findings.errors.push(error)).ok()
+            let document = document_from_properties(read_properties(&file, &text));
+            document.map_err(|error| diagnostics.errors.push(error)).ok()
         };
-        let start = Place { file, line: 1 };
+        let start = SourceLocation { file, line: 1 };
         let document = document.map(controller::split_from_namesrv);
-        let config = document.and_then(|document| build(&start, &document, outside, &mut findings));
-        let config = findings.errors.or(config)?;
-        Ok((config, findings.warnings))
+        let config = document.and_then(|document| build(&start, &document, host_env, &mut diagnostics));
+        let config = diagnostics.errors.into_result(config)?;
+        Ok((config, diagnostics.warnings))
     }
 
     /// The broker a `.conf` describes, over this configuration's `[defaults]`, as ADD_BROKER (902) wants it. Whether it can run beside
@@ -56,24 +56,24 @@ impl Config {
     ///
     /// # Errors
     /// Every problem found in the file.
-    pub fn broker_from_conf(&self, path: &Path, outside: &Outside) -> Result<(Broker, Warnings), Errors> {
-        let mut findings = Findings::default();
-        let source = read_conf(path, None, outside, &mut findings.errors)
-            .map(|table| Source::conf(table.clone(), table.place, path.to_owned()));
-        let broker = source.and_then(|source| build_broker(&source, &self.defaults, outside, &mut findings));
-        let broker = findings.errors.or(broker)?;
+    pub fn broker_from_conf(&self, path: &Path, host_env: &HostEnv) -> Result<(Broker, Warnings), Errors> {
+        let mut diagnostics = Diagnostics::default();
+        let source = read_conf(path, None, host_env, &mut diagnostics.errors)
+            .map(|table| BrokerSource::from_conf(table.clone(), table.location, path.to_owned()));
+        let broker = source.and_then(|source| build_broker(&source, &self.defaults, host_env, &mut diagnostics));
+        let broker = diagnostics.errors.into_result(broker)?;
         let new = std::slice::from_ref(&broker);
-        warn_other_name_servers(&self.container, new, &mut findings.warnings);
-        warn_unreachable(&self.container, new, &mut findings.warnings);
-        Ok((broker, findings.warnings))
+        warn_other_name_servers(&self.container, new, &mut diagnostics.warnings);
+        warn_unreachable(&self.container, new, &mut diagnostics.warnings);
+        Ok((broker, diagnostics.warnings))
     }
 
     /// Warns whoever is to run these brokers when they register nowhere.
     pub fn warn_unregistered(&self, warnings: &mut Warnings) {
-        const REMARK: &str =
+        const WARNING: &str =
             "nobody names a NameServer, nor does NAMESRV_ADDR of the environment: clients do not find the brokers";
         if self.container.namesrv_addrs.is_empty() && !self.brokers.is_empty() {
-            warnings.push(&self.container.values.place(NAMESRV_ADDR), NAMESRV_ADDR, REMARK);
+            warnings.push(&self.container.values.location(NAMESRV_ADDR), NAMESRV_ADDR, WARNING);
         }
     }
 
@@ -88,27 +88,27 @@ impl Config {
     ) -> Result<(), Errors> {
         let mut errors = Errors::default();
         check_neighbours(self, running, new, &mut errors);
-        errors.or(Some(()))
+        errors.into_result(Some(()))
     }
 }
 
 /// Properties in the place that a `container.toml` has for them.
-pub(super) fn by_owner(table: RawTable) -> Result<Document, Error> {
-    let place = table.place.clone();
-    Ok(match owner(&table)? {
+pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Error> {
+    let location = table.location.clone();
+    Ok(match detect_section(&table)? {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
         Section::Controller => Document { controller: Some(table), ..Document::default() },
         Section::Broker => {
             // A broker that has a process to itself says where that listens.
-            let is_of_process = |entry: &RawEntry| entry.key == "bindAddress";
-            let (process, mut own): (Vec<_>, Vec<_>) = table.entries.into_iter().partition(is_of_process);
-            if own.iter().all(|entry| entry.key != "listenPort") {
+            let is_process_key = |entry: &RawEntry| entry.key == "bindAddress";
+            let (process, mut broker_entries): (Vec<_>, Vec<_>) = table.entries.into_iter().partition(is_process_key);
+            if broker_entries.iter().all(|entry| entry.key != "listenPort") {
                 // Java's default of a broker that is in no container.
-                let value = RawValue::Int(ALONE_PORT);
-                own.push(RawEntry { key: "listenPort".to_owned(), value, place: place.clone(), properties: None });
+                let value = RawValue::Int(STANDALONE_BROKER_PORT);
+                broker_entries.push(RawEntry { key: "listenPort".to_owned(), value, location: location.clone(), properties: None });
             }
-            let container = Some(RawTable { place: place.clone(), entries: process });
-            Document { container, single: Some(RawTable { place, entries: own }), ..Document::default() }
+            let container = Some(RawTable { location: location.clone(), entries: process });
+            Document { container, standalone_broker: Some(RawTable { location, entries: broker_entries }), ..Document::default() }
         }
         Section::Proxy => Document { proxy: Some(table), ..Document::default() },
         Section::Container | Section::Http => Document { container: Some(table), ..Document::default() },
@@ -116,92 +116,92 @@ pub(super) fn by_owner(table: RawTable) -> Result<Document, Error> {
 }
 
 /// None when something that others depend on is wrong; then `findings` says what.
-fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut Findings) -> Option<Config> {
+fn build(start: &SourceLocation, document: &Document, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Config> {
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
-    let process = build_process(start, document, outside, findings);
-    let sources = broker_sources(document, process.as_ref(), outside, findings);
+    let process = build_process(start, document, host_env, diagnostics);
+    let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
-        check_unused_defaults(start, &defaults, outside, findings);
+        check_unused_defaults(start, &defaults, host_env, diagnostics);
     }
-    let mut naming = Naming::new(start, document);
+    let mut declarations = BrokerDeclarations::new(start, document);
     let brokers: Vec<Broker> = sources
         .iter()
         .filter_map(|source| {
-            let broker = build_broker(source, &defaults, outside, findings)?;
-            naming.named(&broker.identity, source.naming());
+            let broker = build_broker(source, &defaults, host_env, diagnostics)?;
+            declarations.insert(&broker.identity, source.declaration());
             Some(broker)
         })
         .collect();
     let (mut container, namesrv) = process?;
     if !container.entries.contains_key("namesrvAddr") {
-        let value = namesrv_addrs(namesrv.as_ref(), &brokers, outside, &mut findings.errors)?;
-        container.entries.insert("namesrvAddr", Entry { value, place: None });
+        let value = namesrv_addrs(namesrv.as_ref(), &brokers, host_env, &mut diagnostics.errors)?;
+        container.entries.insert("namesrvAddr", Entry { value, location: None });
     }
     let controller =
-        document.controller.as_ref().and_then(|table| controller::build(table, &container, outside, findings));
+        document.controller.as_ref().and_then(|table| controller::build(table, &container, host_env, diagnostics));
     let mut container = Container::from_values(container);
-    if document.single.is_some() || document.namesrv.iter().chain(&document.controller).any(is_own_file) {
+    if document.standalone_broker.is_some() || document.namesrv.iter().chain(&document.controller).any(is_properties_file) {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
-    warn_other_name_servers(&container, &brokers, &mut findings.warnings);
-    let http = build_http(document, findings);
-    let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, outside, findings));
-    if proxy::is_alone(document) {
+    warn_other_name_servers(&container, &brokers, &mut diagnostics.warnings);
+    let http = build_http(document, diagnostics);
+    let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, host_env, diagnostics));
+    if proxy::is_standalone(document) {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
-    let current_dir = outside.current_dir.clone();
-    let config = Config { container, http, namesrv, controller, proxy, brokers, naming, defaults, current_dir };
-    check_process_ports(&config, &mut findings.errors);
-    warn_unreachable(&config.container, &config.brokers, &mut findings.warnings);
+    let current_dir = host_env.current_dir.clone();
+    let config = Config { container, http, namesrv, controller, proxy, brokers, declarations, defaults, current_dir };
+    check_process_ports(&config, &mut diagnostics.errors);
+    warn_unreachable(&config.container, &config.brokers, &mut diagnostics.warnings);
     for (index, broker) in config.brokers.iter().enumerate() {
-        let before = &config.brokers[..index];
-        check_neighbours(&config, before, broker, &mut findings.errors);
+        let earlier = &config.brokers[..index];
+        check_neighbours(&config, earlier, broker, &mut diagnostics.errors);
     }
-    let names_brokers = !document.brokers.is_empty()
-        || document.single.is_some()
+    let declares_brokers = !document.brokers.is_empty()
+        || document.standalone_broker.is_some()
         || !config.container.values.list("brokerConfigPaths").is_empty();
-    if !names_brokers && document.proxy.is_none() && config.namesrv.is_none() && document.controller.is_none() {
+    if !declares_brokers && document.proxy.is_none() && config.namesrv.is_none() && document.controller.is_none() {
         let file = start.file.display().to_string();
-        let is_javas = document.container.as_ref().is_some_and(is_own_file);
-        let missing = if is_javas {
+        let is_java_container_file = document.container.as_ref().is_some_and(is_properties_file);
+        let missing = if is_java_container_file {
             "name the file of a broker in brokerConfigPaths"
         } else {
             "add a [[broker]], [namesrv], [controller] or [proxy] table"
         };
-        findings.errors.push(Error::NothingToRun { file, missing });
+        diagnostics.errors.push(Error::NothingToRun { file, missing });
     }
     Some(config)
 }
 
 /// Whether a table of the process is a properties file.
-fn is_own_file(table: &RawTable) -> bool {
+fn is_properties_file(table: &RawTable) -> bool {
     table.entries.iter().any(|entry| entry.properties.is_some())
 }
 
 /// Values of `[container]`, perhaps without `namesrvAddr`, and the NameServer inside.
-type Process = (Values, Option<Namesrv>);
+type ProcessConfig = (Values, Option<Namesrv>);
 
-fn build_process(start: &Place, document: &Document, outside: &Outside, findings: &mut Findings) -> Option<Process> {
-    let (place, entries) = match &document.container {
-        Some(table) => (&table.place, table.entries.as_slice()),
+fn build_process(start: &SourceLocation, document: &Document, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<ProcessConfig> {
+    let (location, entries) = match &document.container {
+        Some(table) => (&table.location, table.entries.as_slice()),
         None => (start, [].as_slice()),
     };
-    let mut values = resolve(Section::Container, place, entries, |key, _| container_default(key, outside), findings)?;
+    let mut values = resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
     let namesrv = match &document.namesrv {
         Some(table) => Some(Namesrv::from_values(resolve(
             Section::Namesrv,
-            &table.place,
+            &table.location,
             &table.entries,
-            |key, _| namesrv_default(key, &values, outside),
-            findings,
+            |key, _| namesrv_default(key, &values, host_env),
+            diagnostics,
         )?)),
         None => None,
     };
     if let Some(Entry { value: Value::Path(path), .. }) = values.entries.get_mut("log.file")
-        && let Ok(below) = path.strip_prefix("~")
+        && let Ok(relative) = path.strip_prefix("~")
     {
         // Where Java's logs are, and nobody else fills it in here as a shell would.
-        *path = outside.home().join(below);
+        *path = host_env.home().join(relative);
     }
     Some((values, namesrv))
 }
@@ -209,39 +209,39 @@ fn build_process(start: &Place, document: &Document, outside: &Outside, findings
 /// The NameServers when `[container]` names none: without one inside those that the brokers' own files name, as in Java; else the environment's,
 /// else the one inside.
 fn namesrv_addrs(
-    inside: Option<&Namesrv>,
+    embedded: Option<&Namesrv>,
     brokers: &[Broker],
-    outside: &Outside,
+    host_env: &HostEnv,
     errors: &mut Errors,
 ) -> Option<Value> {
-    let mut named = brokers.iter().filter_map(|broker| Some((broker, broker.values.entries.get(NAMESRV_ADDR)?)));
-    if inside.is_none()
-        && let Some((first, entry)) = named.next()
+    let mut configured = brokers.iter().filter_map(|broker| Some((broker, broker.values.entries.get(NAMESRV_ADDR)?)));
+    if embedded.is_none()
+        && let Some((first, entry)) = configured.next()
     {
-        for (other, _) in named.filter(|(_, other)| other.value != entry.value) {
-            let (name, first) = (other.title(), first.title());
-            let what = format!(
+        for (other, _) in configured.filter(|(_, other)| other.value != entry.value) {
+            let (name, first) = (other.display_name(), first.display_name());
+            let message = format!(
                 "namesrvAddr of {name} is another one than that of {first}: the brokers of one process register at the same \
                  NameServers, name them in [container]"
             );
-            errors.push(Error::Contradiction { place: other.values.place(NAMESRV_ADDR), what });
+            errors.push(Error::Contradiction { place: other.values.location(NAMESRV_ADDR), what: message });
         }
         return Some(entry.value.clone());
     }
-    const VARIABLE: &str = "NAMESRV_ADDR";
-    if let Some(text) = (outside.var)(VARIABLE).filter(|text| !text.trim().is_empty()) {
+    const ENV_VAR: &str = "NAMESRV_ADDR";
+    if let Some(text) = (host_env.var)(ENV_VAR).filter(|text| !text.trim().is_empty()) {
         let value = Kind::Addresses.read(&RawValue::Text(text.clone()));
         if value.is_none() {
             errors.push(Error::BadValue {
                 place: None,
-                key: format!("environment variable {VARIABLE}"),
+                key: format!("environment variable {ENV_VAR}"),
                 value: text,
                 expected: Kind::Addresses.describe(),
             });
         }
         return value;
     }
-    let addrs = inside.map(|namesrv| {
+    let addrs = embedded.map(|namesrv| {
         let loopback = match namesrv.bind {
             ip if !ip.is_unspecified() => ip,
             std::net::IpAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
@@ -254,92 +254,92 @@ fn namesrv_addrs(
 
 /// What a broker's own file says of NameServers is replaced by what the container says.
 fn warn_other_name_servers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
-    const REMARK: &str = "not used: the NameServers of the container count for all its brokers";
-    for broker in brokers.iter().filter(|broker| broker.values.stands(NAMESRV_ADDR)) {
+    const WARNING: &str = "not used: the NameServers of the container count for all its brokers";
+    for broker in brokers.iter().filter(|broker| broker.values.is_set(NAMESRV_ADDR)) {
         if broker.values.list(NAMESRV_ADDR) != container.namesrv_addrs {
-            warnings.push(&broker.values.place(NAMESRV_ADDR), NAMESRV_ADDR, REMARK);
+            warnings.push(&broker.values.location(NAMESRV_ADDR), NAMESRV_ADDR, WARNING);
         }
     }
 }
 
-fn build_http(document: &Document, findings: &mut Findings) -> Option<Http> {
+fn build_http(document: &Document, diagnostics: &mut Diagnostics) -> Option<Http> {
     let table = document.http.as_ref()?;
-    let none = |_: &str, _: &Values| None;
-    let values = resolve(Section::Http, &table.place, &table.entries, none, findings)?;
+    let no_computed_default = |_: &str, _: &Values| None;
+    let values = resolve(Section::Http, &table.location, &table.entries, no_computed_default, diagnostics)?;
     Some(Http::from_values(values))
 }
 
 /// What one broker is made of, besides the defaults.
-struct Source {
-    place: Place,
+struct BrokerSource {
+    location: SourceLocation,
     /// Where the file of the process names it.
-    named: Place,
+    declared_at: SourceLocation,
     /// The included file's entries, then the table's own.
     entries: Vec<RawEntry>,
     origin: Option<PathBuf>,
     /// Whether the table itself has any.
-    has_own: bool,
+    has_inline_keys: bool,
 }
 
-impl Source {
-    fn conf(table: RawTable, named: Place, path: PathBuf) -> Source {
-        Source { place: table.place, named, entries: table.entries, origin: Some(path), has_own: false }
+impl BrokerSource {
+    fn from_conf(table: RawTable, declared_at: SourceLocation, path: PathBuf) -> BrokerSource {
+        BrokerSource { location: table.location, declared_at, entries: table.entries, origin: Some(path), has_inline_keys: false }
     }
 
-    fn naming(&self) -> Named {
-        Named { place: self.named.clone(), conf: self.origin.clone(), has_own: self.has_own }
+    fn declaration(&self) -> BrokerDeclaration {
+        BrokerDeclaration { location: self.declared_at.clone(), conf: self.origin.clone(), has_inline_keys: self.has_inline_keys }
     }
 }
 
 fn broker_sources(
     document: &Document,
-    process: Option<&Process>,
-    outside: &Outside,
-    findings: &mut Findings,
-) -> Vec<Source> {
+    process: Option<&ProcessConfig>,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Vec<BrokerSource> {
     let tables = document.brokers.iter();
-    let mut sources: Vec<Source> = tables.filter_map(|table| broker_table(table, outside, findings)).collect();
-    if let Some(table) = &document.single {
-        sources.push(Source::conf(table.clone(), table.place.clone(), table.place.file.to_path_buf()));
+    let mut sources: Vec<BrokerSource> = tables.filter_map(|table| broker_table(table, host_env, diagnostics)).collect();
+    if let Some(table) = &document.standalone_broker {
+        sources.push(BrokerSource::from_conf(table.clone(), table.location.clone(), table.location.file.to_path_buf()));
     }
     if let Some((container, _)) = process {
-        let place = container.place("brokerConfigPaths");
+        let location = container.location("brokerConfigPaths");
         for path in container.list("brokerConfigPaths") {
-            let path = beside(&place, &path);
-            let table = read_conf(&path, Some(&place), outside, &mut findings.errors);
-            sources.extend(table.map(|table| Source::conf(table, place.clone(), path)));
+            let path = resolve_relative_to(&location, &path);
+            let table = read_conf(&path, Some(&location), host_env, &mut diagnostics.errors);
+            sources.extend(table.map(|table| BrokerSource::from_conf(table, location.clone(), path)));
         }
     }
     sources
 }
 
 /// A `[[broker]]` table with its `include` read; none when that is not possible.
-fn broker_table(table: &RawTable, outside: &Outside, findings: &mut Findings) -> Option<Source> {
-    let (include, own): (Vec<&RawEntry>, Vec<&RawEntry>) = table.entries.iter().partition(|entry| entry.key == INCLUDE);
-    let (place, named) = (table.place.clone(), table.place.clone());
-    let mut source = Source { place, named, entries: Vec::new(), origin: None, has_own: !own.is_empty() };
+fn broker_table(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<BrokerSource> {
+    let (include, inline_entries): (Vec<&RawEntry>, Vec<&RawEntry>) = table.entries.iter().partition(|entry| entry.key == INCLUDE);
+    let (location, declared_at) = (table.location.clone(), table.location.clone());
+    let mut source = BrokerSource { location, declared_at, entries: Vec::new(), origin: None, has_inline_keys: !inline_entries.is_empty() };
     if let Some(entry) = include.first() {
         let RawValue::Text(path) = &entry.value else {
-            findings.errors.push(Error::BadValue {
-                place: Some(entry.place.clone()),
+            diagnostics.errors.push(Error::BadValue {
+                place: Some(entry.location.clone()),
                 key: entry.key.clone(),
                 value: entry.value.to_string(),
                 expected: Kind::Path.describe(),
             });
             return None;
         };
-        let path = beside(&entry.place, path);
-        let conf = read_conf(&path, Some(&entry.place), outside, &mut findings.errors)?;
+        let path = resolve_relative_to(&entry.location, path);
+        let conf = read_conf(&path, Some(&entry.location), host_env, &mut diagnostics.errors)?;
         source.entries = conf.entries;
         source.origin = Some(path);
     }
-    source.entries.extend(own.into_iter().cloned());
+    source.entries.extend(inline_entries.into_iter().cloned());
     Some(source)
 }
 
 /// A path named in a file, relative to that file.
-pub(super) fn beside(place: &Place, path: &str) -> PathBuf {
-    match place.file.parent() {
+pub(super) fn resolve_relative_to(location: &SourceLocation, path: &str) -> PathBuf {
+    match location.file.parent() {
         Some(dir) => dir.join(path),
         None => PathBuf::from(path),
     }
@@ -347,15 +347,15 @@ pub(super) fn beside(place: &Place, path: &str) -> PathBuf {
 
 pub(super) fn read_conf(
     path: &Path,
-    named_at: Option<&Place>,
-    outside: &Outside,
+    referenced_at: Option<&SourceLocation>,
+    host_env: &HostEnv,
     errors: &mut Errors,
 ) -> Option<RawTable> {
-    match (outside.read)(path) {
+    match (host_env.read)(path) {
         Ok(content) => Some(read_properties(&path.into(), &properties(&content))),
         Err(error) => {
             errors.push(Error::Unreadable {
-                place: named_at.cloned(),
+                place: referenced_at.cloned(),
                 path: path.to_owned(),
                 reason: error.to_string(),
             });
@@ -364,34 +364,34 @@ pub(super) fn read_conf(
     }
 }
 
-fn build_broker(source: &Source, defaults: &[RawEntry], outside: &Outside, findings: &mut Findings) -> Option<Broker> {
+fn build_broker(source: &BrokerSource, defaults: &[RawEntry], host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Broker> {
     let misplaced = defaults.iter().chain(&source.entries).filter(|entry| entry.key == INCLUDE);
-    findings.errors.0.extend(misplaced.map(|entry| Error::WrongForm {
-        place: entry.place.clone(),
+    diagnostics.errors.0.extend(misplaced.map(|entry| Error::WrongForm {
+        place: entry.location.clone(),
         name: INCLUDE.to_owned(),
         expected: "a key of a [[broker]] table",
     }));
     let values = resolve(
         Section::Broker,
-        &source.place,
+        &source.location,
         defaults.iter().chain(&source.entries),
-        |key, values| broker_default(key, values, outside),
-        findings,
+        |key, values| broker_default(key, values, host_env),
+        diagnostics,
     )?;
-    check_broker(&values, &mut findings.errors);
-    warn_broker(&values, &mut findings.warnings);
+    check_broker(&values, &mut diagnostics.errors);
+    warn_broker(&values, &mut diagnostics.warnings);
     Some(Broker::from_values(values, source.origin.clone()))
 }
 
 /// `[defaults]` without a broker is checked as if there were one, so that mistakes show before the first ADD_BROKER.
-fn check_unused_defaults(start: &Place, defaults: &[RawEntry], outside: &Outside, findings: &mut Findings) {
+fn check_unused_defaults(start: &SourceLocation, defaults: &[RawEntry], host_env: &HostEnv, diagnostics: &mut Diagnostics) {
     let name = RawEntry {
         key: "brokerName".to_owned(),
         value: RawValue::Text("broker".to_owned()),
-        place: start.clone(),
+        location: start.clone(),
         properties: None,
     };
     let source =
-        Source { place: start.clone(), named: start.clone(), entries: vec![name], origin: None, has_own: true };
-    drop(build_broker(&source, defaults, outside, findings));
+        BrokerSource { location: start.clone(), declared_at: start.clone(), entries: vec![name], origin: None, has_inline_keys: true };
+    drop(build_broker(&source, defaults, host_env, diagnostics));
 }

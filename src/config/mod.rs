@@ -44,8 +44,8 @@ pub use checked::{
     Transfer,
 };
 pub use document::{document, ignored_keys};
-pub use error::{Error, Errors, PathCollision, Place, Warning, Warnings};
-pub use outside::{Outside, ReadFile, Variable};
+pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
+pub use outside::{HostEnv, ReadFile, Variable};
 pub use properties::properties_text;
 pub use summary::summary;
 pub use text::properties as text_of_properties;

@@ -4,56 +4,56 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::error::Place;
-use super::outside::Outside;
+use super::error::SourceLocation;
+use super::outside::HostEnv;
 use super::raw::{Document, RawTable};
 use super::rules::normalize;
 use super::{BUILT_IN_NAME, Config};
 use crate::protocol::ids::BrokerIdentity;
 
 /// Key of a Java container's file.
-const PATHS: &str = "brokerConfigPaths";
+const CONFIG_PATHS_KEY: &str = "brokerConfigPaths";
 /// Whoever made an empty one would lose the brokers that run without it.
-const MAKE_IT: &str = " (there is none yet: `mqcontainer check --built-in > container.toml` makes it)";
+const CREATE_FILE_HINT: &str = " (there is none yet: `mqcontainer check --built-in > container.toml` makes it)";
 
 /// Where brokers are named.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Naming {
+pub(super) struct BrokerDeclarations {
     file: Arc<Path>,
     /// Where `brokerConfigPaths` stands, if it does.
-    paths: Option<Place>,
+    config_paths_location: Option<SourceLocation>,
     /// It is a Java container's: properties, not tables.
     is_java: bool,
-    brokers: BTreeMap<BrokerIdentity, Named>,
+    brokers: BTreeMap<BrokerIdentity, BrokerDeclaration>,
 }
 
 /// Where one broker is named.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct BrokerDeclaration {
     /// Of its table, or of the key that names its file.
-    pub place: Place,
+    pub location: SourceLocation,
     /// Its own file, if it has one.
     pub conf: Option<PathBuf>,
     /// Whether its table says more than which file it has.
-    pub has_own: bool,
+    pub has_inline_keys: bool,
 }
 
-impl Naming {
-    pub(super) fn new(start: &Place, document: &Document) -> Naming {
+impl BrokerDeclarations {
+    pub(super) fn new(start: &SourceLocation, document: &Document) -> BrokerDeclarations {
         let container = document.container.as_ref();
         let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.properties.is_some()));
-        let paths = |table: &RawTable| table.entries.iter().rev().find(|entry| entry.key == PATHS).cloned();
-        let paths = container.and_then(paths).map(|entry| entry.place);
-        Naming { file: Arc::clone(&start.file), paths, is_java, brokers: BTreeMap::new() }
+        let paths = |table: &RawTable| table.entries.iter().rev().find(|entry| entry.key == CONFIG_PATHS_KEY).cloned();
+        let paths = container.and_then(paths).map(|entry| entry.location);
+        BrokerDeclarations { file: Arc::clone(&start.file), config_paths_location: paths, is_java, brokers: BTreeMap::new() }
     }
 
-    pub(super) fn named(&mut self, broker: &BrokerIdentity, named: Named) {
-        self.brokers.insert(broker.clone(), named);
+    pub(super) fn insert(&mut self, broker: &BrokerIdentity, declaration: BrokerDeclaration) {
+        self.brokers.insert(broker.clone(), declaration);
     }
 
     fn file(&self) -> String {
         match self.is_built_in() {
-            true => format!("container.toml{MAKE_IT}"),
+            true => format!("container.toml{CREATE_FILE_HINT}"),
             false => self.file.display().to_string(),
         }
     }
@@ -66,46 +66,46 @@ impl Naming {
 impl Config {
     /// What the next start will find: the file as it stands now. None when it cannot be read.
     #[must_use]
-    pub fn read_again(&self, outside: &Outside) -> Option<Config> {
-        let file = &self.naming.file;
-        let content = (outside.read)(file).ok()?;
-        Config::load(file, &content, outside).ok().map(|(config, _warnings)| config)
+    pub fn reload(&self, host_env: &HostEnv) -> Option<Config> {
+        let file = &self.declarations.file;
+        let content = (host_env.read)(file).ok()?;
+        Config::load(file, &content, host_env).ok().map(|(config, _warnings)| config)
     }
 
     /// How long a broker stays that was added with this file and has its messages in `store`, in words for whoever added it.
     #[must_use]
-    pub fn stays(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
-        let naming = &self.naming;
-        let Some(named) = naming.brokers.get(broker) else {
-            let how = match naming.is_java {
+    pub fn describe_add_persistence(&self, broker: &BrokerIdentity, conf: &Path, store: &Path) -> String {
+        let declarations = &self.declarations;
+        let Some(declaration) = declarations.brokers.get(broker) else {
+            let remedy = match declarations.is_java {
                 true => {
-                    let place = naming.paths.as_ref().map_or_else(|| naming.file(), ToString::to_string);
-                    format!("add {} to {PATHS} at {place}", conf.display())
+                    let location = declarations.config_paths_location.as_ref().map_or_else(|| declarations.file(), ToString::to_string);
+                    format!("add {} to {CONFIG_PATHS_KEY} at {location}", conf.display())
                 }
                 false => {
-                    let (conf, file) = (conf.display(), naming.file());
+                    let (conf, file) = (conf.display(), declarations.file());
                     format!("add a table [[broker]] with the line include = \"{conf}\" to {file}")
                 }
             };
-            return format!("only until the container's next start; to make it last, {how}");
+            return format!("only until the container's next start; to make it last, {remedy}");
         };
-        let place = &named.place;
-        match &named.conf {
-            Some(own) if self.is_one(own, conf) && self.is_one(self.store_of(broker), store) => {
-                let besides = if named.has_own { ", with what else that table has" } else { "" };
-                format!("it is there after the container's next start too, as {place} says{besides}")
+        let location = &declaration.location;
+        match &declaration.conf {
+            Some(declared_conf) if self.is_same_path(declared_conf, conf) && self.is_same_path(self.store_root(broker), store) => {
+                let inline_note = if declaration.has_inline_keys { ", with what else that table has" } else { "" };
+                format!("it is there after the container's next start too, as {location} says{inline_note}")
             }
             other => {
-                let (conf, store) = (conf.display(), self.store_of(broker).display());
-                let how = match other {
-                    Some(other) if naming.paths.as_ref() == Some(place) => {
-                        format!("put {conf} in the place of {} in {PATHS} at {place}", other.display())
+                let (conf, store) = (conf.display(), self.store_root(broker).display());
+                let remedy = match other {
+                    Some(other) if declarations.config_paths_location.as_ref() == Some(location) => {
+                        format!("put {conf} in the place of {} in {CONFIG_PATHS_KEY} at {location}", other.display())
                     }
-                    _ => format!("leave only the line include = \"{conf}\" in the table [[broker]] at {place}"),
+                    _ => format!("leave only the line include = \"{conf}\" in the table [[broker]] at {location}"),
                 };
                 format!(
-                    "only until the container's next start, which starts the one of {place} instead, with the messages in {store}; to make this \
-                     one last, {how}"
+                    "only until the container's next start, which starts the one of {location} instead, with the messages in {store}; to make this \
+                     one last, {remedy}"
                 )
             }
         }
@@ -113,35 +113,35 @@ impl Config {
 
     /// How long a broker stays away that was removed and had its messages in `store`, in words for whoever removed it.
     #[must_use]
-    pub fn stays_away(&self, broker: &BrokerIdentity, store: &Path) -> String {
-        let naming = &self.naming;
-        let Some(Named { place, .. }) = naming.brokers.get(broker) else {
-            return format!("it does not come back by itself: {} does not name it", naming.file.display());
+    pub fn describe_remove_persistence(&self, broker: &BrokerIdentity, store: &Path) -> String {
+        let declarations = &self.declarations;
+        let Some(BrokerDeclaration { location, .. }) = declarations.brokers.get(broker) else {
+            return format!("it does not come back by itself: {} does not name it", declarations.file.display());
         };
-        let what = match naming.paths.as_ref() == Some(place) {
-            true => format!("its file out of {PATHS}"),
+        let removal = match declarations.config_paths_location.as_ref() == Some(location) {
+            true => format!("its file out of {CONFIG_PATHS_KEY}"),
             false => "the table [[broker]] away".to_owned(),
         };
-        let messages = match self.store_of(broker) {
-            own if self.is_one(own, store) => "it has now".to_owned(),
-            own => format!("in {}", own.display()),
+        let messages = match self.store_root(broker) {
+            declared_store if self.is_same_path(declared_store, store) => "it has now".to_owned(),
+            declared_store => format!("in {}", declared_store.display()),
         };
         format!(
-            "only until the container's next start, which brings it back with the messages {messages}; to make it last, take {what} at \
-             {place}{}",
-            if naming.is_built_in() { MAKE_IT } else { "" }
+            "only until the container's next start, which brings it back with the messages {messages}; to make it last, take {removal} at \
+             {location}{}",
+            if declarations.is_built_in() { CREATE_FILE_HINT } else { "" }
         )
     }
 
     /// Where a broker that the file names has its messages.
-    fn store_of(&self, broker: &BrokerIdentity) -> &Path {
-        let named = self.brokers.iter().find(|named| named.identity == *broker);
-        named.map_or(Path::new(""), |named| &named.store.root)
+    fn store_root(&self, broker: &BrokerIdentity) -> &Path {
+        let configured = self.brokers.iter().find(|configured| configured.identity == *broker);
+        configured.map_or(Path::new(""), |configured| &configured.store.root)
     }
 
     /// Whether two paths are one, by text alone.
-    fn is_one(&self, one: &Path, other: &Path) -> bool {
-        let [one, other] = [one, other].map(|path| normalize(&self.current_dir.join(path)));
-        one == other
+    fn is_same_path(&self, path_a: &Path, path_b: &Path) -> bool {
+        let [path_a, path_b] = [path_a, path_b].map(|path| normalize(&self.current_dir.join(path)));
+        path_a == path_b
     }
 }

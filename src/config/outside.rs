@@ -10,7 +10,7 @@ pub type ReadFile = Box<dyn Fn(&Path) -> io::Result<Vec<u8>> + Send + Sync>;
 pub type Variable = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// The machine as the configuration sees it.
-pub struct Outside {
+pub struct HostEnv {
     /// The one door to files.
     pub read: ReadFile,
     /// NAMESRV_ADDR, ROCKETMQ_HOME and HOME are asked for.
@@ -23,7 +23,7 @@ pub struct Outside {
     pub cores: usize,
 }
 
-impl Outside {
+impl HostEnv {
     /// HOME, or the working directory where there is none.
     pub(crate) fn home(&self) -> PathBuf {
         (self.var)("HOME").map_or_else(|| self.current_dir.clone(), PathBuf::from)

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::error::Place;
-use super::raw::{Properties, RawEntry, RawTable, RawValue};
+use super::error::SourceLocation;
+use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue};
 use crate::protocol::properties_text::{self, Entry, lines};
 
 /// `key=value` lines, as the answers to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319) carry them.
@@ -17,14 +17,14 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
 /// Reads a properties text. There is no wrong syntax: a line without separator is a key with an empty value.
 /// Values are trimmed at both ends, which Java does only for texts.
 pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
-    let place = |line| Place { file: file.clone(), line };
+    let location = |line| SourceLocation { file: file.clone(), line };
     let entries = entries(text).map(|entry| RawEntry {
         key: unescape(&entry.key),
         value: RawValue::Text(unescape(&entry.value).trim().to_owned()),
-        place: place(entry.first_line),
-        properties: Some(Properties { lost_backslash: loses_backslash(&entry.value) }),
+        location: location(entry.first_line),
+        properties: Some(PropertiesEntryInfo { lost_backslash: loses_backslash(&entry.value) }),
     });
-    RawTable { place: place(1), entries: entries.collect() }
+    RawTable { location: location(1), entries: entries.collect() }
 }
 
 /// `text` with `key` set to `value`: the last line that sets it is replaced, else a line is added at the end.
@@ -32,10 +32,10 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
 #[must_use]
 pub fn with_value(text: &str, key: &str, value: &str) -> String {
     let line = format!("{key}={}\n", escape(value));
-    let found = entries(text).filter(|entry| unescape(&entry.key) == key).last();
+    let existing = entries(text).filter(|entry| unescape(&entry.key) == key).last();
     let mut lines: Vec<String> = lines(text).map(|line| format!("{line}\n")).collect();
-    match found {
-        Some(found) => drop(lines.splice(found.first_line - 1..found.last_line, [line])),
+    match existing {
+        Some(existing) => drop(lines.splice(existing.first_line - 1..existing.last_line, [line])),
         None => lines.push(line),
     }
     lines.concat()
@@ -50,16 +50,16 @@ fn entries(text: &str) -> impl Iterator<Item = Entry> {
 fn loses_backslash(text: &str) -> bool {
     let mut chars = text.chars().peekable();
     let mut is_windows_path = false;
-    let mut before = ' ';
+    let mut previous = ' ';
     while let Some(c) = chars.next() {
         if c == '\\' {
             let Some(next) = chars.next() else { return false };
-            is_windows_path |= before == ':';
+            is_windows_path |= previous == ':';
             if next.is_ascii_alphanumeric() && (is_windows_path || !"tnrfu".contains(next)) {
                 return true;
             }
         }
-        before = c;
+        previous = c;
     }
     false
 }
@@ -78,19 +78,19 @@ mod tests {
 
     fn check(text: &str, expected: &[(&str, &str, usize)]) {
         let table = read_properties(&Path::new("x.conf").into(), text);
-        let found: Vec<_> = table
+        let actual: Vec<_> = table
             .entries
             .iter()
             .map(|entry| match &entry.value {
-                RawValue::Text(value) => (entry.key.as_str(), value.as_str(), entry.place.line),
+                RawValue::Text(value) => (entry.key.as_str(), value.as_str(), entry.location.line),
                 other => panic!("{other:?}"),
             })
             .collect();
-        assert_eq!(found, expected);
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn reads_what_java_reads() {
+    fn parses_java_properties_syntax() {
         check(
             "# comment\n! comment\n\nbrokerName = broker-a \n  brokerId: 0\nbrokerRole SYNC_MASTER\n",
             &[("brokerName", "broker-a", 4), ("brokerId", "0", 5), ("brokerRole", "SYNC_MASTER", 6)],
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn two_escapes_may_make_one_character_and_a_return_ends_a_line() {
+    fn surrogate_pairs_and_carriage_returns_are_parsed() {
         check("a=\\uD83D\\uDE00\r\u{a0}b=c", &[("a", "\u{1F600}", 1), ("b", "c", 2)]);
     }
 
     #[test]
-    fn backslashes_that_were_meant() {
+    fn detects_unescaped_backslashes() {
         let check = |value: &str, expected: bool| assert_eq!(loses_backslash(value), expected, "{value}");
         check("D:\\rocketmq\\store", true);
         check("D:\\new", true);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_replaced_where_it_stands() {
+    fn a_value_is_replaced_in_place() {
         let text = "# keep me\ndeleteWhen=04\nnamesrvAddr=a;\\\n  b\nbrokerId=0";
         let cases = [
             ("deleteWhen", "# keep me\ndeleteWhen=X\nnamesrvAddr=a;\\\n  b\nbrokerId=0\n"),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_written_value_is_read_back() {
+    fn a_written_value_round_trips() {
         let value = "C:\\store\n=#!: x";
         let text = with_value("", "regionId", value);
         check(&text, &[("regionId", value, 1)]);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::error::{Error, Errors, Place};
+use super::error::{Error, Errors, SourceLocation};
 use super::keys::nearest;
 use super::text::decode;
 
@@ -46,14 +46,14 @@ pub struct RawEntry {
     /// As written.
     pub value: RawValue,
     /// The line of the key.
-    pub place: Place,
+    pub location: SourceLocation,
     /// What there is to know of an entry of a properties file, which Java may read too; none in TOML.
-    pub properties: Option<Properties>,
+    pub properties: Option<PropertiesEntryInfo>,
 }
 
 /// An entry of a properties file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Properties {
+pub struct PropertiesEntryInfo {
     /// The grammar took a backslash away that its writer most likely meant.
     pub lost_backslash: bool,
 }
@@ -62,7 +62,7 @@ pub struct Properties {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawTable {
     /// The line of its head.
-    pub place: Place,
+    pub location: SourceLocation,
     /// A later entry of the same key wins.
     pub entries: Vec<RawEntry>,
 }
@@ -85,7 +85,7 @@ pub struct Document {
     /// `[[broker]]` in their order.
     pub brokers: Vec<RawTable>,
     /// The broker of the file, if it is a broker's own.
-    pub single: Option<RawTable>,
+    pub standalone_broker: Option<RawTable>,
 }
 
 const TABLES: [&str; 7] = ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller"];
@@ -94,18 +94,18 @@ const TABLES: [&str; 7] = ["container", "http", "namesrv", "defaults", "broker",
 pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
     let text = match decode(content) {
         Ok(text) => text,
-        Err(valid) => {
-            let place = Place { file: file.clone(), line: line_of(content, valid) };
-            errors.push(Error::Syntax { place, message: "not UTF-8".to_owned() });
+        Err(valid_up_to) => {
+            let location = SourceLocation { file: file.clone(), line: line_number_at(content, valid_up_to) };
+            errors.push(Error::Syntax { place: location, message: "not UTF-8".to_owned() });
             return None;
         }
     };
     let text = &*text;
-    let lines = Lines { file, text };
-    let (root, problems) = DeTable::parse_recoverable(text);
-    if !problems.is_empty() {
+    let source = TomlSource { file, text };
+    let (root, parse_errors) = DeTable::parse_recoverable(text);
+    if !parse_errors.is_empty() {
         // What the parser guessed behind a mistake would only give errors that nobody made.
-        errors.0.extend(problems.iter().map(|problem| lines.syntax(problem)));
+        errors.0.extend(parse_errors.iter().map(|parse_error| source.syntax(parse_error)));
         return None;
     }
     let mut document = Document::default();
@@ -118,12 +118,12 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
             "controller" => &mut document.controller,
             "defaults" => &mut document.defaults,
             "broker" => {
-                document.brokers = lines.brokers(name, value, errors);
+                document.brokers = source.brokers(name, value, errors);
                 continue;
             }
             unknown => {
                 errors.push(Error::UnknownTable {
-                    place: lines.place(name.span().start),
+                    place: source.location(name.span().start),
                     name: unknown.to_owned(),
                     nearest: nearest(unknown, TABLES.into_iter()),
                 });
@@ -131,38 +131,38 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
             }
         };
         match value.get_ref() {
-            DeValue::Table(table) => *slot = Some(lines.table(name.span().start, table)),
-            _ => errors.push(lines.wrong_form(name, "a table in square brackets")),
+            DeValue::Table(table) => *slot = Some(source.table(name.span().start, table)),
+            _ => errors.push(source.wrong_form(name, "a table in square brackets")),
         }
     }
     Some(document)
 }
 
 /// The line of the byte at `offset`, counted from 1.
-pub(super) fn line_of(content: &[u8], offset: usize) -> usize {
+pub(super) fn line_number_at(content: &[u8], offset: usize) -> usize {
     let before = &content[..offset.min(content.len())];
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
-struct Lines<'a> {
+struct TomlSource<'a> {
     file: &'a Arc<Path>,
     text: &'a str,
 }
 
-impl Lines<'_> {
-    fn place(&self, offset: usize) -> Place {
-        Place { file: self.file.clone(), line: line_of(self.text.as_bytes(), offset) }
+impl TomlSource<'_> {
+    fn location(&self, offset: usize) -> SourceLocation {
+        SourceLocation { file: self.file.clone(), line: line_number_at(self.text.as_bytes(), offset) }
     }
 
-    fn syntax(&self, problem: &toml::de::Error) -> Error {
+    fn syntax(&self, parse_error: &toml::de::Error) -> Error {
         Error::Syntax {
-            place: self.place(problem.span().map_or(0, |span| span.start)),
-            message: problem.message().to_owned(),
+            place: self.location(parse_error.span().map_or(0, |span| span.start)),
+            message: parse_error.message().to_owned(),
         }
     }
 
     fn wrong_form(&self, name: &Spanned<DeString<'_>>, expected: &'static str) -> Error {
-        Error::WrongForm { place: self.place(name.span().start), name: name.get_ref().to_string(), expected }
+        Error::WrongForm { place: self.location(name.span().start), name: name.get_ref().to_string(), expected }
     }
 
     fn brokers(
@@ -192,8 +192,8 @@ impl Lines<'_> {
     fn table(&self, start: usize, table: &DeTable<'_>) -> RawTable {
         let mut entries = Vec::new();
         self.flatten("", table, &mut entries);
-        entries.sort_by_key(|entry| entry.place.line);
-        RawTable { place: self.place(start), entries }
+        entries.sort_by_key(|entry| entry.location.line);
+        RawTable { location: self.location(start), entries }
     }
 
     fn flatten(&self, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<RawEntry>) {
@@ -204,7 +204,7 @@ impl Lines<'_> {
                 other => entries.push(RawEntry {
                     key,
                     value: raw_value(other, &self.text[value.span()]),
-                    place: self.place(name.span().start),
+                    location: self.location(name.span().start),
                     properties: None,
                 }),
             }
@@ -212,8 +212,8 @@ impl Lines<'_> {
     }
 }
 
-fn raw_value(value: &DeValue<'_>, written: &str) -> RawValue {
-    let known = match value {
+fn raw_value(value: &DeValue<'_>, source_text: &str) -> RawValue {
+    let converted = match value {
         DeValue::Boolean(value) => Some(RawValue::Bool(*value)),
         DeValue::String(value) => Some(RawValue::Text(value.to_string())),
         DeValue::Integer(value) => i64::from_str_radix(value.as_str(), value.radix()).ok().map(RawValue::Int),
@@ -228,5 +228,5 @@ fn raw_value(value: &DeValue<'_>, written: &str) -> RawValue {
             .map(RawValue::List),
         _ => None,
     };
-    known.unwrap_or_else(|| RawValue::Other(written.to_owned()))
+    converted.unwrap_or_else(|| RawValue::Other(source_text.to_owned()))
 }

@@ -8,32 +8,32 @@ use super::raw::RawTable;
 
 /// Whether a text is TOML: everything of ours stands in a table there, and properties have none.
 pub fn is_toml(file: &Path, text: &str) -> bool {
-    let is_head = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
-    file.extension().is_some_and(|extension| extension == "toml") || text.lines().any(|line| is_head(line.trim()))
+    let is_table_header = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
+    file.extension().is_some_and(|extension| extension == "toml") || text.lines().any(|line| is_table_header(line.trim()))
 }
 
 /// Whose properties these are: keys that only one kind of file has tell.
 ///
 /// # Errors
 /// When none or more than one kind has such keys; the message names the key that decides.
-pub fn owner(table: &RawTable) -> Result<Section, Error> {
+pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     const KINDS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
-    let is_alone = |section: Section, name: &str| {
+    let is_exclusive_to = |section: Section, name: &str| {
         section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
     };
-    let speaks_for = |section: &Section| table.entries.iter().any(|entry| is_alone(*section, &entry.key));
+    let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
     // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has too.
-    let is_controllers = |name: &str| Section::Controller.knows(name);
+    let is_controller_key = |name: &str| Section::Controller.knows(name);
     let names = || table.entries.iter().map(|entry| entry.key.as_str());
-    if names().any(|name| is_controllers(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
-        let has_own = |kind: &Section| names().any(|name| is_alone(*kind, name) && !is_controllers(name));
-        match KINDS.into_iter().filter(has_own).collect::<Vec<_>>().as_slice() {
+    if names().any(|name| is_controller_key(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
+        let has_non_controller_key = |kind: &Section| names().any(|name| is_exclusive_to(*kind, name) && !is_controller_key(name));
+        match KINDS.into_iter().filter(has_non_controller_key).collect::<Vec<_>>().as_slice() {
             [] => return Ok(Section::Controller),
             [kind] => return Ok(*kind),
             _ => {}
         }
     }
-    match KINDS.into_iter().filter(speaks_for).collect::<Vec<_>>().as_slice() {
+    match KINDS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         others => {
             let names = if others.is_empty() { KINDS.as_slice() } else { others };
@@ -41,7 +41,7 @@ pub fn owner(table: &RawTable) -> Result<Section, Error> {
             if others.is_empty() {
                 kinds = format!("{kinds}, or {}", kind(Section::Controller));
             }
-            Err(Error::Ambiguous { file: table.place.file.display().to_string(), kinds })
+            Err(Error::Ambiguous { file: table.location.file.display().to_string(), kinds })
         }
     }
 }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use super::checked::member;
-use super::error::{Error, Errors, Place, Warnings};
+use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::keys::{Default, Key, Section};
-use super::outside::Outside;
+use super::outside::HostEnv;
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
 
 /// Problems and remarks found while reading.
 #[derive(Default)]
-pub struct Findings {
+pub struct Diagnostics {
     pub errors: Errors,
     pub warnings: Warnings,
 }
@@ -22,37 +22,37 @@ pub struct Findings {
 /// key is reported, but does not hide what the known ones say.
 pub fn resolve<'a>(
     section: Section,
-    place: &Place,
+    location: &SourceLocation,
     layers: impl IntoIterator<Item = &'a RawEntry>,
     computed: impl Fn(&str, &Values) -> Option<Value>,
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Values> {
-    let given = classify(section, layers, findings);
-    let errors_before = findings.errors.0.len();
-    let substitutions = Substitutions::of(section, &given);
-    let mut values = Values { section, place: place.clone(), entries: BTreeMap::new() };
-    let (follows, stands): (Vec<_>, Vec<_>) =
+    let given = classify(section, layers, diagnostics);
+    let errors_before = diagnostics.errors.0.len();
+    let substitutions = Substitutions::new(section, &given);
+    let mut values = Values { section, location: location.clone(), entries: BTreeMap::new() };
+    let (computed_keys, direct_keys): (Vec<_>, Vec<_>) =
         section.keys().partition(|key| matches!(key.default, Default::Computed(_)) && !given.contains_key(key.name));
-    for key in stands {
+    for key in direct_keys {
         let entry = given.get(key.name).copied();
-        match value_of(key, entry, &substitutions, place, section) {
+        match resolve_entry(key, entry, &substitutions, location, section) {
             Ok((entry, clamped)) => {
-                if let (true, Some(place)) = (clamped, &entry.place) {
-                    const REMARK: &str = "the value is out of bounds and means the nearest one within, as in Java";
-                    findings.warnings.push(place, key.name, REMARK);
+                if let (true, Some(location)) = (clamped, &entry.location) {
+                    const WARNING: &str = "the value is out of bounds and means the nearest one within, as in Java";
+                    diagnostics.warnings.push(location, key.name, WARNING);
                 }
                 values.entries.insert(key.name, entry);
             }
-            Err(error) => findings.errors.push(error),
+            Err(error) => diagnostics.errors.push(error),
         }
     }
-    if findings.errors.0.len() > errors_before {
+    if diagnostics.errors.0.len() > errors_before {
         return None;
     }
-    for key in follows {
+    for key in computed_keys {
         if let Some(value) = computed(key.name, &values) {
-            let place = None;
-            values.entries.insert(key.name, Entry { value, place });
+            let location = None;
+            values.entries.insert(key.name, Entry { value, location });
         }
     }
     Some(values)
@@ -62,48 +62,48 @@ pub fn resolve<'a>(
 fn classify<'a>(
     section: Section,
     layers: impl IntoIterator<Item = &'a RawEntry>,
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> BTreeMap<&'static str, &'a RawEntry> {
     let mut given = BTreeMap::new();
     for entry in layers {
         let name = entry.key.as_str();
         if entry.properties.is_some_and(|properties| properties.lost_backslash) {
-            const REMARK: &str = "the backslash is no part of the value, write \\\\ or /";
-            findings.warnings.push(&entry.place, name, REMARK);
+            const WARNING: &str = "the backslash is no part of the value, write \\\\ or /";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
         }
         if let Some(key) = section.key(name) {
             given.insert(key.name, entry);
             let is_default = matches!(key.default, Default::Value(text) if is_written_as(&entry.value, text));
-            if let Some(why) = key.idle.filter(|_| !is_default) {
-                findings.warnings.push(&entry.place, name, why);
+            if let Some(reason) = key.idle.filter(|_| !is_default) {
+                diagnostics.warnings.push(&entry.location, name, reason);
             }
         } else if let Some(refused) = section.refused().iter().find(|key| key.name == name) {
-            if !is_word(&entry.value, refused.allowed) {
-                findings.errors.push(Error::Unsupported {
-                    place: entry.place.clone(),
+            if !equals_keyword(&entry.value, refused.allowed) {
+                diagnostics.errors.push(Error::Unsupported {
+                    place: entry.location.clone(),
                     key: refused.name,
                     value: entry.value.to_string(),
                     why: refused.why,
                 });
             }
-        } else if let Some((_, remark)) = section.folklore().iter().find(|(key, _)| *key == name) {
-            findings.warnings.push(&entry.place, name, remark);
+        } else if let Some((_, remark)) = section.obsolete_keys().iter().find(|(key, _)| *key == name) {
+            diagnostics.warnings.push(&entry.location, name, remark);
         } else if section.known_to_java().any(|known| known == name) {
-            const REMARK: &str = "known to Java, not implemented here";
-            findings.warnings.push(&entry.place, name, REMARK);
+            const WARNING: &str = "known to Java, not implemented here";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if entry.properties.is_some() && name.starts_with("tls") && section != Section::Proxy {
-            const REMARK: &str = "Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode";
-            findings.warnings.push(&entry.place, name, REMARK);
+            const WARNING: &str = "Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if entry.properties.is_some() {
-            const REMARK: &str = "Java ignores this key too";
-            findings.warnings.push_with(&entry.place, name, REMARK, section.nearest(name));
+            const WARNING: &str = "Java ignores this key too";
+            diagnostics.warnings.push_with_suggestion(&entry.location, name, WARNING, section.nearest(name));
         } else {
-            findings.errors.push(Error::UnknownKey {
-                place: entry.place.clone(),
+            diagnostics.errors.push(Error::UnknownKey {
+                place: entry.location.clone(),
                 key: name.to_owned(),
                 section: section.title(),
                 nearest: section.nearest(name),
-                elsewhere: section.elsewhere(name),
+                elsewhere: section.other_section_with(name),
             });
         }
     }
@@ -111,10 +111,10 @@ fn classify<'a>(
 }
 
 fn is_written_as(value: &RawValue, text: &str) -> bool {
-    is_word(value, text) || matches!(value, RawValue::Int(number) if number.to_string() == text)
+    equals_keyword(value, text) || matches!(value, RawValue::Int(number) if number.to_string() == text)
 }
 
-fn is_word(value: &RawValue, word: &str) -> bool {
+fn equals_keyword(value: &RawValue, word: &str) -> bool {
     match value {
         RawValue::Bool(value) => value.to_string() == word,
         RawValue::Text(text) => text.eq_ignore_ascii_case(word),
@@ -122,16 +122,16 @@ fn is_word(value: &RawValue, word: &str) -> bool {
     }
 }
 
-fn value_of(
+fn resolve_entry(
     key: &'static Key,
     given: Option<&RawEntry>,
     substitutions: &Substitutions,
-    table: &Place,
+    table: &SourceLocation,
     section: Section,
 ) -> Result<(Entry, bool), Error> {
     let Some(entry) = given else {
         return match key.default {
-            Default::Value(text) => Ok((Entry { value: default_value(key, text), place: None }, false)),
+            Default::Value(text) => Ok((Entry { value: default_value(key, text), location: None }, false)),
             Default::Computed(_) | Default::Required => {
                 Err(Error::Missing { place: table.clone(), key: key.name, section: section.title() })
             }
@@ -139,8 +139,8 @@ fn value_of(
     };
     let raw = match &entry.value {
         RawValue::Text(text) => {
-            let filled = substitutions.fill(text).ok_or_else(|| Error::BadSubstitution {
-                place: entry.place.clone(),
+            let filled = substitutions.expand(text).ok_or_else(|| Error::BadSubstitution {
+                place: entry.location.clone(),
                 key: entry.key.clone(),
                 value: entry.value.to_string(),
             })?;
@@ -150,12 +150,12 @@ fn value_of(
     };
     let clamped = key.kind.clamped(raw).filter(|_| key.clamped);
     let value = clamped.clone().or_else(|| key.kind.read(raw)).ok_or_else(|| Error::BadValue {
-        place: Some(entry.place.clone()),
+        place: Some(entry.location.clone()),
         key: entry.key.clone(),
         value: entry.value.to_string(),
         expected: key.kind.describe(),
     })?;
-    Ok((Entry { value, place: Some(entry.place.clone()) }, clamped.is_some()))
+    Ok((Entry { value, location: Some(entry.location.clone()) }, clamped.is_some()))
 }
 
 /// The default of the table, read like any other text; a test reads them all.
@@ -168,14 +168,14 @@ pub fn default_value(key: &Key, text: &str) -> Value {
 struct Substitutions(Vec<(&'static str, String)>);
 
 impl Substitutions {
-    fn of(section: Section, given: &BTreeMap<&'static str, &RawEntry>) -> Substitutions {
+    fn new(section: Section, given: &BTreeMap<&'static str, &RawEntry>) -> Substitutions {
         let names = match section {
             Section::Broker => ["brokerClusterName", "brokerName", "brokerId"].as_slice(),
             _ => &[],
         };
         // A member of a DLedger group is named by its number, so members of one process do not meet in a directory, and a master
         // that becomes n0 finds its own.
-        let is_member = given.get("enableDLegerCommitLog").is_some_and(|entry| is_word(&entry.value, "true"));
+        let is_member = given.get("enableDLegerCommitLog").is_some_and(|entry| equals_keyword(&entry.value, "true"));
         let number = match given.get("dLegerSelfId").map(|entry| &entry.value) {
             Some(RawValue::Text(id)) if is_member => member(id),
             _ => None,
@@ -200,7 +200,7 @@ impl Substitutions {
     }
 
     /// None when another name than the known ones stands in `${...}`.
-    fn fill(&self, text: &str) -> Option<String> {
+    fn expand(&self, text: &str) -> Option<String> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(start) = rest.find("${") {
@@ -218,34 +218,34 @@ impl Substitutions {
 
 /// The computed default of a key of `[container]`. `namesrvAddr` without environment is left to the caller, who knows
 /// whether there is a NameServer inside.
-pub fn container_default(key: &str, outside: &Outside) -> Option<Value> {
+pub fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
     match key {
         "serverWorkerThreads" => {
-            let threads = outside.cores.clamp(1, 8);
+            let threads = host_env.cores.clamp(1, 8);
             Some(Value::Int(i64::try_from(threads).unwrap_or(1)))
         }
-        "rocketmqHome" => (outside.var)("ROCKETMQ_HOME").map(|home| Value::Path(home.into())),
+        "rocketmqHome" => (host_env.var)("ROCKETMQ_HOME").map(|home| Value::Path(home.into())),
         _ => None,
     }
 }
 
 /// The computed default of a key of `[namesrv]`.
-pub fn namesrv_default(key: &str, container: &Values, outside: &Outside) -> Option<Value> {
+pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "bindAddress" => Some(Value::Ip(container.ip("bindAddress"))),
-        "kvConfigPath" => Some(Value::Path(outside.home().join("namesrv/kvConfig.json"))),
+        "kvConfigPath" => Some(Value::Path(host_env.home().join("namesrv/kvConfig.json"))),
         _ => None,
     }
 }
 
 /// The computed default of a key of a broker, from those before it in the table.
-pub fn broker_default(key: &str, broker: &Values, outside: &Outside) -> Option<Value> {
+pub fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "dLegerGroup" => Some(Value::Text(broker.text("brokerName").to_owned())),
         "haListenPort" => Some(Value::Int(broker.number::<i64>("listenPort") + 1)),
-        "brokerIP1" => Some(Value::Ip(outside.local_address)),
+        "brokerIP1" => Some(Value::Ip(host_env.local_address)),
         "brokerIP2" => broker.entries.get("brokerIP1").map(|entry| entry.value.clone()),
-        "storePathRootDir" => Some(Value::Path(outside.home().join("store"))),
+        "storePathRootDir" => Some(Value::Path(host_env.home().join("store"))),
         "storePathCommitLog" => Some(Value::Path(broker.path("storePathRootDir").join("commitlog"))),
         "storePathBrokerIdentity" => Some(Value::Path(broker.path("storePathRootDir").join("brokerIdentity"))),
         "storePathEpochFile" => Some(Value::Path(broker.path("storePathRootDir").join("epochFileCheckpoint"))),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
 use super::checked::{Broker, Config, Container, Peer, member};
-use super::error::{Error, Errors, PathCollision, Place, Warnings};
+use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
 use super::values::Values;
 
 /// What one broker's values must fulfil among themselves.
@@ -12,7 +12,7 @@ pub fn check_broker(values: &Values, errors: &mut Errors) {
     if values.bool("enableControllerMode") {
         check_controller_mode(values, errors);
     } else if values.bool("enableDLegerCommitLog") {
-        check_member(values, errors);
+        check_dledger(values, errors);
         check_replicas(values, errors);
     } else {
         check_role(values, errors);
@@ -23,14 +23,14 @@ pub fn check_broker(values: &Values, errors: &mut Errors) {
 }
 
 fn check_controller_mode(values: &Values, errors: &mut Errors) {
-    let mut object = |what: &str| {
-        errors.push(Error::Contradiction { place: values.place("enableControllerMode"), what: what.into() })
+    let mut report = |message: &str| {
+        errors.push(Error::Contradiction { place: values.location("enableControllerMode"), what: message.into() })
     };
     if values.bool("enableDLegerCommitLog") {
-        object("enableControllerMode with enableDLegerCommitLog: either a Controller elects, or the group itself");
+        report("enableControllerMode with enableDLegerCommitLog: either a Controller elects, or the group itself");
     }
     if values.list("controllerAddr").is_empty() {
-        object("enableControllerMode without controllerAddr: where are the Controllers?");
+        report("enableControllerMode without controllerAddr: where are the Controllers?");
     }
 }
 
@@ -40,13 +40,13 @@ fn check_role(values: &Values, errors: &mut Errors) {
     if role == "SLAVE" {
         if id <= 0 {
             errors.push(Error::Contradiction {
-                place: values.place("brokerId"),
+                place: values.location("brokerId"),
                 what: format!("brokerRole = SLAVE with brokerId = {id}: the id of a slave is greater than 0"),
             });
         }
     } else if id != 0 {
         errors.push(Error::Contradiction {
-            place: values.place("brokerId"),
+            place: values.location("brokerId"),
             what: format!("brokerRole = {role} with brokerId = {id}: the id of a master is 0"),
         });
     }
@@ -55,11 +55,11 @@ fn check_role(values: &Values, errors: &mut Errors) {
 fn check_replicas(values: &Values, errors: &mut Errors) {
     let [total, in_sync, min] =
         ["totalReplicas", "inSyncReplicas", "minInSyncReplicas"].map(|key| (key, values.number::<i64>(key)));
-    for ((small, few), (large, many)) in [(in_sync, total), (min, in_sync)] {
-        if few > many {
+    for ((lower_key, lower_value), (upper_key, upper_value)) in [(in_sync, total), (min, in_sync)] {
+        if lower_value > upper_value {
             errors.push(Error::Contradiction {
-                place: values.place(small),
-                what: format!("{small} = {few} is more than {large} = {many}"),
+                place: values.location(lower_key),
+                what: format!("{lower_key} = {lower_value} is more than {upper_key} = {upper_value}"),
             });
         }
     }
@@ -68,68 +68,68 @@ fn check_replicas(values: &Values, errors: &mut Errors) {
 /// Most members of one DLedger group; each heartbeat and each byte goes to all of them.
 const MEMBERS_MAX: usize = 15;
 
-fn check_member(values: &Values, errors: &mut Errors) {
-    let mut object = |key: &str, what: String| {
-        errors.push(Error::Contradiction { place: values.place(key), what });
+fn check_dledger(values: &Values, errors: &mut Errors) {
+    let mut report = |key: &str, message: String| {
+        errors.push(Error::Contradiction { place: values.location(key), what: message });
     };
     if values.bool("enableSlaveActingMaster") {
-        let what = "enableSlaveActingMaster with enableDLegerCommitLog: a DLedger group elects its leader";
-        object("enableSlaveActingMaster", what.into());
+        let message = "enableSlaveActingMaster with enableDLegerCommitLog: a DLedger group elects its leader";
+        report("enableSlaveActingMaster", message.into());
     }
     let peers: Vec<Peer> = values.list("dLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect();
     if peers.is_empty() || peers.len() > MEMBERS_MAX {
-        let found = peers.len();
-        return object(
+        let count = peers.len();
+        return report(
             "dLegerPeers",
-            format!("dLegerPeers has {found} members: a DLedger group has 1 to {MEMBERS_MAX}"),
+            format!("dLegerPeers has {count} members: a DLedger group has 1 to {MEMBERS_MAX}"),
         );
     }
     for (index, peer) in peers.iter().enumerate() {
-        let before = &peers[..index];
-        if before.iter().any(|other| other.member == peer.member) {
-            object("dLegerPeers", format!("dLegerPeers has two members with the number {}", peer.member));
+        let earlier = &peers[..index];
+        if earlier.iter().any(|other| other.member == peer.member) {
+            report("dLegerPeers", format!("dLegerPeers has two members with the number {}", peer.member));
         }
-        if before.iter().any(|other| other.address == peer.address) {
-            object("dLegerPeers", format!("dLegerPeers has two members at {}", peer.address));
+        if earlier.iter().any(|other| other.address == peer.address) {
+            report("dLegerPeers", format!("dLegerPeers has two members at {}", peer.address));
         }
     }
     let is_peer = |id: &str| member(id).is_some_and(|number| peers.iter().any(|peer| peer.member == number));
     match values.text("dLegerSelfId") {
         "" => {
-            object("dLegerSelfId", "enableDLegerCommitLog without dLegerSelfId: which of dLegerPeers is this?".into())
+            report("dLegerSelfId", "enableDLegerCommitLog without dLegerSelfId: which of dLegerPeers is this?".into())
         }
-        own if !is_peer(own) => object("dLegerSelfId", format!("dLegerSelfId = {own} is not among dLegerPeers")),
+        self_id if !is_peer(self_id) => report("dLegerSelfId", format!("dLegerSelfId = {self_id} is not among dLegerPeers")),
         _ => {}
     }
     let learners = values.list("raft.learners");
     for (key, ids) in [("preferredLeaderId", values.list("preferredLeaderId")), ("raft.learners", learners.clone())] {
         for id in ids.iter().filter(|id| !is_peer(id)) {
-            object(key, format!("{key} = {id} is not among dLegerPeers"));
+            report(key, format!("{key} = {id} is not among dLegerPeers"));
         }
         for id in ids.iter().filter(|id| key == "preferredLeaderId" && learners.contains(id)) {
-            object(key, format!("{key} = {id} is one of raft.learners: it never leads"));
+            report(key, format!("{key} = {id} is one of raft.learners: it never leads"));
         }
     }
     let is_learner = |peer: &Peer| learners.iter().any(|id| member(id) == Some(peer.member));
     if peers.iter().all(is_learner) {
-        object("raft.learners", "raft.learners has all of dLegerPeers: nobody can lead".into());
+        report("raft.learners", "raft.learners has all of dLegerPeers: nobody can lead".into());
     }
     let heartbeat: u64 = values.number("raft.heartbeat_millis");
     let shortest = values.list("raft.election_timeout_millis").first().and_then(|text| text.parse::<u64>().ok());
     if shortest.is_some_and(|shortest| shortest < 2 * heartbeat) {
-        let what = format!(
+        let message = format!(
             "raft.election_timeout_millis begins below two heartbeats of {heartbeat} ms: one lost letter would end a leader"
         );
-        object("raft.election_timeout_millis", what);
+        report("raft.election_timeout_millis", message);
     }
 }
 
 /// What one broker is asked for and cannot do well.
 pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
     if values.bool("enableControllerMode") {
-        for key in ["enableSlaveActingMaster", "haMasterAddress"].into_iter().filter(|key| values.stands(key)) {
+        for key in ["enableSlaveActingMaster", "haMasterAddress"].into_iter().filter(|key| values.is_set(key)) {
             warnings.push(
-                &values.place(key),
+                &values.location(key),
                 key,
                 "ignored with enableControllerMode: the Controller names the master",
             );
@@ -137,38 +137,38 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
         return;
     }
     if values.bool("enableDLegerCommitLog") {
-        warn_member(values, warnings);
+        warn_dledger(values, warnings);
     }
     const KEY: &str = "enableSlaveActingMaster";
     if values.bool(KEY) && values.text("brokerRole") == "SLAVE" && !values.bool("slaveReadEnable") {
         warnings.push(
-            &values.place(KEY),
+            &values.location(KEY),
             KEY,
             "without slaveReadEnable an acting slave refuses the consumers sent to it",
         );
     }
-    let is_alone = values.number::<u64>("totalReplicas") == 1 && !values.bool("enableDLegerCommitLog");
-    if values.bool(KEY) && is_alone && !values.bool("skipPreOnline") {
-        const REMARK: &str = "protects nothing with totalReplicas = 1: a broker that comes back takes nothing over from the \
+    let is_single_replica = values.number::<u64>("totalReplicas") == 1 && !values.bool("enableDLegerCommitLog");
+    if values.bool(KEY) && is_single_replica && !values.bool("skipPreOnline") {
+        const WARNING: &str = "protects nothing with totalReplicas = 1: a broker that comes back takes nothing over from the \
                               others; count all copies there";
-        warnings.push(&values.place(KEY), KEY, REMARK);
+        warnings.push(&values.location(KEY), KEY, WARNING);
     }
 }
 
-fn warn_member(values: &Values, warnings: &mut Warnings) {
+fn warn_dledger(values: &Values, warnings: &mut Warnings) {
     let ignored = [
         ("brokerRole", "ignored with enableDLegerCommitLog: the group elects its leader"),
         ("brokerId", "ignored with enableDLegerCommitLog: the number of dLegerSelfId counts"),
         ("haListenPort", "ignored with enableDLegerCommitLog: the port in dLegerPeers counts"),
     ];
     for (key, remark) in ignored {
-        if values.stands(key) {
-            warnings.push(&values.place(key), key, remark);
+        if values.is_set(key) {
+            warnings.push(&values.location(key), key, remark);
         }
     }
     if values.text("dLegerGroup") != values.text("brokerName") {
-        const REMARK: &str = "differs from brokerName, by which clients know the group";
-        warnings.push(&values.place("dLegerGroup"), "dLegerGroup", REMARK);
+        const WARNING: &str = "differs from brokerName, by which clients know the group";
+        warnings.push(&values.location("dLegerGroup"), "dLegerGroup", WARNING);
     }
 }
 
@@ -177,20 +177,20 @@ fn check_addresses(values: &Values, errors: &mut Errors) {
         if let Ok(ip) = values.host(key)
             && ip.is_unspecified()
         {
-            let what =
+            let message =
                 format!("{key} = {ip}: others cannot connect to it; where to listen is bindAddress of [container]");
-            errors.push(Error::Contradiction { place: values.place(key), what });
+            errors.push(Error::Contradiction { place: values.location(key), what: message });
         }
     }
 }
 
 /// A port that listens on loopback only is of no use under an address elsewhere.
 pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
-    const REMARK: &str = "clients elsewhere are told this address, but bindAddress of [container] is loopback";
+    const WARNING: &str = "clients elsewhere are told this address, but bindAddress of [container] is loopback";
     for broker in brokers {
-        let is_here = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
-        if container.bind.is_loopback() && !is_here {
-            warnings.push(&broker.values.place("brokerIP1"), "brokerIP1", REMARK);
+        let is_local = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
+        if container.bind.is_loopback() && !is_local {
+            warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
         }
     }
 }
@@ -199,10 +199,10 @@ pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mu
 fn check_store_paths(values: &Values, errors: &mut Errors) {
     let root = values.path("storePathRootDir");
     let log = values.path("storePathCommitLog");
-    let place = values.place("storePathCommitLog");
+    let location = values.location("storePathCommitLog");
     if log.to_string_lossy().contains(',') {
         errors.push(Error::Unsupported {
-            place,
+            place: location,
             key: "storePathCommitLog",
             value: log.display().to_string(),
             why: "several directories for one commit log are not supported",
@@ -213,7 +213,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
     let taken = ["consumequeue", "index", "config"].map(|name| root.join(name));
     if root.starts_with(&log) || taken.iter().any(|dir| log.starts_with(dir)) {
         errors.push(Error::Contradiction {
-            place,
+            place: location,
             what: format!(
                 "storePathCommitLog = {} holds other files of storePathRootDir = {}",
                 log.display(),
@@ -235,20 +235,20 @@ pub fn check_neighbours<'a>(
     for other in others {
         if other.identity == new.identity {
             errors.push(Error::DuplicateIdentity {
-                place: new.values.place("brokerName"),
+                place: new.values.location("brokerName"),
                 identity: new.identity.to_string(),
-                first: other.values.place("brokerName"),
+                first: other.values.location("brokerName"),
             });
             // Their ports and directories are most likely equal too; one error says enough.
             continue;
         }
         if (&other.identity.name, other.identity.id) == (&new.identity.name, new.identity.id) {
             let (name, cluster) = (&new.identity.name, &other.identity.cluster);
-            let what =
+            let message =
                 format!("brokerName = {name} is taken in {cluster} too: NameServers know brokers by name and id only");
-            errors.push(Error::Contradiction { place: new.values.place("brokerName"), what });
+            errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
         }
-        check_groups(other, new, errors);
+        check_group_consistency(other, new, errors);
         ports.extend(broker_ports(other, bind));
         check_directories(&config.current_dir, other, new, errors);
     }
@@ -259,25 +259,25 @@ pub fn check_neighbours<'a>(
 }
 
 /// The brokers of one name are one DLedger group or none, and a DLedger group has one name.
-fn check_groups(other: &Broker, new: &Broker, errors: &mut Errors) {
+fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
     let name = |broker: &Broker| (broker.identity.cluster.clone(), broker.identity.name.clone());
     let group = |broker: &Broker| broker.dledger.as_ref().map(|member| member.group.clone());
-    let shown = |broker: &Broker| match group(broker) {
+    let describe = |broker: &Broker| match group(broker) {
         Some(group) => format!("in DLedger group {group}"),
         None => "in no DLedger group".to_owned(),
     };
-    let (here, there) = (group(new), group(other));
-    if name(other) == name(new) && here != there {
-        let what = format!("brokerName = {} is {} here and {} too", new.identity.name, shown(new), shown(other));
-        errors.push(Error::Contradiction { place: new.values.place("brokerName"), what });
+    let (new_group, other_group) = (group(new), group(other));
+    if name(other) == name(new) && new_group != other_group {
+        let message = format!("brokerName = {} is {} here and {} too", new.identity.name, describe(new), describe(other));
+        errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
     }
     if name(other) == name(new) && other.controller_mode.is_some() != new.controller_mode.is_some() {
-        let what = format!("brokerName = {} has brokers with enableControllerMode and without", new.identity.name);
-        errors.push(Error::Contradiction { place: new.values.place("brokerName"), what });
+        let message = format!("brokerName = {} has brokers with enableControllerMode and without", new.identity.name);
+        errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
     }
-    if let (true, Some(group)) = (name(other) != name(new) && here == there, here) {
-        let what = format!("dLegerGroup = {group} is that of brokerName = {} too", other.identity.name);
-        errors.push(Error::Contradiction { place: new.values.place("dLegerGroup"), what });
+    if let (true, Some(group)) = (name(other) != name(new) && new_group == other_group, new_group) {
+        let message = format!("dLegerGroup = {group} is that of brokerName = {} too", other.identity.name);
+        errors.push(Error::Contradiction { place: new.values.location("dLegerGroup"), what: message });
     }
 }
 
@@ -295,7 +295,7 @@ struct PortClaim {
     ip: IpAddr,
     port: u16,
     owner: String,
-    place: Place,
+    location: SourceLocation,
 }
 
 fn check_claim(taken: &[PortClaim], claim: &PortClaim, errors: &mut Errors) {
@@ -305,44 +305,44 @@ fn check_claim(taken: &[PortClaim], claim: &PortClaim, errors: &mut Errors) {
     };
     if let Some(other) = taken.iter().find(collides) {
         errors.push(Error::PortCollision {
-            place: claim.place.clone(),
+            place: claim.location.clone(),
             port: claim.port,
             owner: claim.owner.clone(),
             other: other.owner.clone(),
-            first: other.place.clone(),
+            first: other.location.clone(),
         });
     }
 }
 
 fn process_ports(config: &Config) -> Vec<PortClaim> {
     let container = &config.container;
-    let claim = |ip, port, owner: &str, place| PortClaim { ip, port, owner: owner.to_owned(), place };
-    let place = container.values.place("listenPort");
+    let claim = |ip, port, owner: &str, location| PortClaim { ip, port, owner: owner.to_owned(), location };
+    let location = container.values.location("listenPort");
     let (main, fast) = (container.ports.main, container.ports.fast);
     let mut ports = Vec::new();
     if container.ports.are_open() {
-        ports.push(claim(container.bind, main, "listenPort of [container]", place.clone()));
-        ports.push(claim(container.bind, fast, "listenPort - 2 of [container]", place));
+        ports.push(claim(container.bind, main, "listenPort of [container]", location.clone()));
+        ports.push(claim(container.bind, fast, "listenPort - 2 of [container]", location));
     }
     if let Some(namesrv) = &config.namesrv {
-        let place = namesrv.values.place("listenPort");
-        ports.push(claim(namesrv.bind, namesrv.port, "listenPort of [namesrv]", place));
+        let location = namesrv.values.location("listenPort");
+        ports.push(claim(namesrv.bind, namesrv.port, "listenPort of [namesrv]", location));
     }
     if let Some(controller) = &config.controller {
-        let place = controller.values.place("controllerDLegerPeers");
-        ports.push(claim(controller.bind, controller.port(), "the Controller's port in controllerDLegerPeers", place));
+        let location = controller.values.location("controllerDLegerPeers");
+        ports.push(claim(controller.bind, controller.port(), "the Controller's port in controllerDLegerPeers", location));
     }
     if let Some(http) = &config.http {
-        let place = http.values.place("listen");
+        let location = http.values.location("listen");
         let (ip, port) = (http.listen.ip(), http.listen.port());
-        ports.push(claim(ip, port, "listen of [http]", place));
+        ports.push(claim(ip, port, "listen of [http]", location));
     }
     if let Some(proxy) = &config.proxy {
-        let place = proxy.values.place("grpcServerPort");
-        ports.push(claim(proxy.bind, proxy.grpc_port, "grpcServerPort of [proxy]", place));
+        let location = proxy.values.location("grpcServerPort");
+        ports.push(claim(proxy.bind, proxy.grpc_port, "grpcServerPort of [proxy]", location));
         if proxy.remoting_port != 0 {
-            let place = proxy.values.place("remotingListenPort");
-            ports.push(claim(proxy.bind, proxy.remoting_port, "remotingListenPort of [proxy]", place));
+            let location = proxy.values.location("remotingListenPort");
+            ports.push(claim(proxy.bind, proxy.remoting_port, "remotingListenPort of [proxy]", location));
         }
     }
     ports
@@ -350,16 +350,16 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
 
 fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
     let ports = broker.ports;
-    let members = match &broker.dledger {
+    let ha_port = match &broker.dledger {
         Some(_) => ("dLegerPeers", "the port in dLegerPeers", ports.ha),
         None => ("haListenPort", "haListenPort", ports.ha),
     };
-    [("listenPort", "listenPort", ports.main), ("listenPort", "listenPort - 2", ports.fast), members].map(
-        |(key, what, port)| PortClaim {
+    [("listenPort", "listenPort", ports.main), ("listenPort", "listenPort - 2", ports.fast), ha_port].map(
+        |(key, label, port)| PortClaim {
             ip,
             port,
-            owner: format!("{what} of {}", broker.title()),
-            place: if broker.values.stands(key) { broker.values.place(key) } else { broker.values.place("listenPort") },
+            owner: format!("{label} of {}", broker.display_name()),
+            location: if broker.values.is_set(key) { broker.values.location(key) } else { broker.values.location("listenPort") },
         },
     )
 }
@@ -370,7 +370,7 @@ fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &
         [("storePathRootDir", &broker.store.root), ("storePathCommitLog", &broker.store.commit_log)]
             .map(|(key, path)| (key, normalize(&current_dir.join(path))))
     };
-    let owner = |key: &str, broker: &Broker| format!("{key} of {}", broker.title());
+    let owner = |key: &str, broker: &Broker| format!("{key} of {}", broker.display_name());
     for (key, path) in directories(new) {
         for (other_key, other_path) in directories(other) {
             let relation = if path == other_path {
@@ -383,13 +383,13 @@ fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &
                 continue;
             };
             errors.push(Error::PathCollision(Box::new(PathCollision {
-                place: new.values.place(key),
+                place: new.values.location(key),
                 path,
                 owner: owner(key, new),
                 relation,
                 other_path,
                 other: owner(other_key, other),
-                first: other.values.place(other_key),
+                first: other.values.location(other_key),
             })));
             return;
         }

@@ -11,24 +11,24 @@ pub fn summary(config: &Config) -> String {
     let (main, fast) = (container.ports.main, container.ports.fast);
     let mut out = String::new();
     if container.ports.are_open() {
-        line(&mut out, "container", &format!("{}:{main} and {fast}", container.bind));
+        write_line(&mut out, "container", &format!("{}:{main} and {fast}", container.bind));
     }
     if let Some(namesrv) = &config.namesrv {
-        line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
+        write_line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
     }
     if let Some(controller) = &config.controller {
-        line(&mut out, "controller", &format!("{}:{}, {}", controller.bind, controller.port(), controller.title()));
+        write_line(&mut out, "controller", &format!("{}:{}, {}", controller.bind, controller.port(), controller.display_name()));
     }
     if let Some(http) = &config.http {
-        line(&mut out, "http", &http.listen.to_string());
+        write_line(&mut out, "http", &http.listen.to_string());
     }
     if let Some(proxy) = &config.proxy {
-        line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
+        write_line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
         if proxy.remoting_port != 0 {
-            line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
+            write_line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
         }
     }
-    let registers = match container.namesrv_addrs.as_slice() {
+    let registration = match container.namesrv_addrs.as_slice() {
         [] => "nowhere".to_owned(),
         addrs => format!("at {}", addrs.join(" and ")),
     };
@@ -36,23 +36,23 @@ pub fn summary(config: &Config) -> String {
     match config.proxy.as_ref().filter(|_| config.brokers.is_empty() && !container.ports.are_open()) {
         Some(proxy) => {
             let addrs = if proxy.namesrv_addrs.is_empty() { &container.namesrv_addrs } else { &proxy.namesrv_addrs };
-            line(&mut out, "routes", &format!("from {}", addrs.join(" and ")));
+            write_line(&mut out, "routes", &format!("from {}", addrs.join(" and ")));
         }
-        None => line(&mut out, "registers", &registers),
+        None => write_line(&mut out, "registers", &registration),
     }
     if config.brokers.is_empty() {
         return out;
     }
     out.push('\n');
-    let head = ["BROKER", "CLUSTER", "ROLE", "ADDRESS", "FAST", "HA", "FLUSH", "STORE"].map(str::to_owned);
-    let rows: Vec<[String; 8]> = std::iter::once(head).chain(config.brokers.iter().map(row)).collect();
+    let header = ["BROKER", "CLUSTER", "ROLE", "ADDRESS", "FAST", "HA", "FLUSH", "STORE"].map(str::to_owned);
+    let rows: Vec<[String; 8]> = std::iter::once(header).chain(config.brokers.iter().map(row)).collect();
     write_columns(&mut out, &rows);
     out
 }
 
-fn line(out: &mut String, name: &str, what: &str) {
-    let wrote = writeln!(out, "{name:<11} {what}");
-    debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+fn write_line(out: &mut String, name: &str, value: &str) {
+    let result = writeln!(out, "{name:<11} {value}");
+    debug_assert!(result.is_ok(), "writing into a String does not fail");
 }
 
 fn row(broker: &Broker) -> [String; 8] {
@@ -61,7 +61,7 @@ fn row(broker: &Broker) -> [String; 8] {
         FlushDiskType::Sync => "sync",
     };
     [
-        broker.title(),
+        broker.display_name(),
         broker.identity.cluster.clone(),
         if broker.controller_mode.is_some() { "CONTROLLED" } else { broker.role.as_str() }.to_owned(),
         broker.client_endpoint(),
@@ -79,8 +79,8 @@ fn write_columns<const N: usize>(out: &mut String, rows: &[[String; N]]) {
     for row in rows {
         let mut text = String::new();
         for (cell, width) in row.iter().zip(widths) {
-            let wrote = write!(text, "{cell:<width$}  ");
-            debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+            let result = write!(text, "{cell:<width$}  ");
+            debug_assert!(result.is_ok(), "writing into a String does not fail");
         }
         out.push_str(text.trim_end());
         out.push('\n');

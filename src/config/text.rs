@@ -8,36 +8,36 @@ use std::borrow::Cow;
 /// Up to where the bytes are UTF-8.
 pub fn decode(content: &[u8]) -> Result<Cow<'_, str>, usize> {
     let text = match content {
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest)?,
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         // Without a mark: the zeros beside the letters tell.
-        [first, 0, ..] if *first != 0 => utf16(content, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => utf16(content, u16::from_be_bytes),
-        _ => utf8(content)?,
+        [first, 0, ..] if *first != 0 => decode_utf16(content, u16::from_le_bytes),
+        [0, second, ..] if *second != 0 => decode_utf16(content, u16::from_be_bytes),
+        _ => decode_utf8(content)?,
     };
-    Ok(with_line_ends(text))
+    Ok(normalize_line_endings(text))
 }
 
 /// The text of a properties file. What is in no Unicode encoding is Latin-1, as Java reads it, which takes any bytes in comments.
 #[must_use]
 pub fn properties(content: &[u8]) -> Cow<'_, str> {
     decode(content)
-        .unwrap_or_else(|_| with_line_ends(content.iter().copied().map(char::from).collect::<String>().into()))
+        .unwrap_or_else(|_| normalize_line_endings(content.iter().copied().map(char::from).collect::<String>().into()))
 }
 
-fn utf8(content: &[u8]) -> Result<Cow<'_, str>, usize> {
+fn decode_utf8(content: &[u8]) -> Result<Cow<'_, str>, usize> {
     str::from_utf8(content).map(Cow::from).map_err(|error| error.valid_up_to())
 }
 
-fn utf16(content: &[u8], unit: fn([u8; 2]) -> u16) -> Cow<'static, str> {
+fn decode_utf16(content: &[u8], unit: fn([u8; 2]) -> u16) -> Cow<'static, str> {
     let units = content.chunks_exact(2).map(|bytes| unit([bytes[0], bytes[1]]));
     char::decode_utf16(units).map(|read| read.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
 }
 
-fn with_line_ends(text: Cow<'_, str>) -> Cow<'_, str> {
-    let is_lone = |(at, _): (usize, &str)| !text[at + 1..].starts_with('\n');
-    match text.match_indices('\r').any(is_lone) {
+fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
+    let is_lone_carriage_return = |(at, _): (usize, &str)| !text[at + 1..].starts_with('\n');
+    match text.match_indices('\r').any(is_lone_carriage_return) {
         true => text.replace("\r\n", "\n").replace('\r', "\n").into(),
         false => text,
     }
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn one_text_in_all_its_forms() {
+    fn all_encodings_and_line_endings_are_decoded() {
         let text = "# \u{4e2d}\na=b\n";
         let units = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         check(text.as_bytes(), text);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_no_unicode_encoding_are_latin_1() {
+    fn invalid_unicode_falls_back_to_latin_1() {
         check(b"# \xd6\nbrokerName=a", "# \u{d6}\nbrokerName=a");
         assert_eq!(decode(b"a\n# \xd6\n"), Err(4));
         check(b"", "");

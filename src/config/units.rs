@@ -33,7 +33,7 @@ impl TimeUnit {
     }
 }
 
-const SIZES: [(&str, i64); 8] = [
+const SIZE_UNITS: [(&str, i64); 8] = [
     ("B", 1),
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -44,13 +44,13 @@ const SIZES: [(&str, i64); 8] = [
     ("GB", 1_000_000_000),
 ];
 
-const TIMES: [(&str, i64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+const TIME_UNITS: [(&str, i64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// Bytes of "1GiB", "64 KiB", "4096". None when it is no size or does not fit in 63 bits.
 #[must_use]
 pub fn parse_bytes(text: &str) -> Option<i64> {
-    let (number, unit) = split(text)?;
-    let factor = if unit.is_empty() { 1 } else { SIZES.iter().find(|(name, _)| *name == unit)?.1 };
+    let (number, unit) = split_number_and_unit(text)?;
+    let factor = if unit.is_empty() { 1 } else { SIZE_UNITS.iter().find(|(name, _)| *name == unit)?.1 };
     number.checked_mul(factor)
 }
 
@@ -58,34 +58,34 @@ pub fn parse_bytes(text: &str) -> Option<i64> {
 /// None when it is no time, or no whole number of `unit`s ("90s" of a key in hours).
 #[must_use]
 pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
-    let (number, suffix) = split(text)?;
+    let (number, suffix) = split_number_and_unit(text)?;
     if suffix.is_empty() {
         return Some(number);
     }
-    let millis = number.checked_mul(TIMES.iter().find(|(name, _)| *name == suffix)?.1)?;
+    let millis = number.checked_mul(TIME_UNITS.iter().find(|(name, _)| *name == suffix)?.1)?;
     (millis % unit.millis() == 0).then(|| millis / unit.millis())
 }
 
 /// Milliseconds of one delay level such as "30s" or "2h" (Java: `DelayOffsetManager`'s words s, m, h, d).
 #[must_use]
 pub fn parse_delay(text: &str) -> Option<i64> {
-    let (number, suffix) = split(text)?;
+    let (number, suffix) = split_number_and_unit(text)?;
     let allowed = matches!(suffix, "s" | "m" | "h" | "d");
-    let factor = TIMES.iter().find(|(name, _)| allowed && *name == suffix)?.1;
+    let factor = TIME_UNITS.iter().find(|(name, _)| allowed && *name == suffix)?.1;
     number.checked_mul(factor).filter(|millis| *millis >= 0)
 }
 
 /// A size in the largest unit that divides it.
 #[must_use]
 pub fn show_bytes(bytes: i64) -> String {
-    let unit = SIZES[1..5].iter().rev().find(|(_, factor)| bytes != 0 && bytes % factor == 0);
+    let unit = SIZE_UNITS[1..5].iter().rev().find(|(_, factor)| bytes != 0 && bytes % factor == 0);
     match unit {
         Some((name, factor)) => format!("{}{name}", bytes / factor),
         None => bytes.to_string(),
     }
 }
 
-fn split(text: &str) -> Option<(i64, &str)> {
+fn split_number_and_unit(text: &str) -> Option<(i64, &str)> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(text.len());
     let number = text[..digits].parse().ok()?;
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn sizes_are_parsed() {
         let cases = [
             ("4096", Some(4096)),
             ("1GiB", Some(1 << 30)),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn times_count_the_unit_of_their_key() {
+    fn times_are_converted_to_the_unit_of_their_key() {
         let cases = [
             ("500", TimeUnit::Millis, Some(500)),
             ("10s", TimeUnit::Millis, Some(10_000)),

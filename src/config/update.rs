@@ -15,7 +15,7 @@ use super::rules::check_broker;
 use super::values::{Entry, Values};
 
 /// Keys that no table lets be changed (Java: `AdminBrokerProcessor.initConfigBlackList` and its like).
-const ALWAYS_BLACK: [&str; 6] =
+const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
 /// One key that changed.
@@ -40,13 +40,13 @@ impl Broker {
         let (values, changes) = update(&self.values, text, self.origin.as_deref())?;
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
-        let new = Broker::from_values(values, self.origin.clone()).at(self.addresses);
-        let own = |broker: &Broker| broker.dledger.as_ref().and_then(|member| member.own().cloned());
-        if own(&new) != own(self) {
-            let what = "the address of this broker in dLegerPeers cannot be changed while it runs".to_owned();
-            errors.push(Error::Contradiction { place: self.values.place("dLegerPeers"), what });
+        let new = Broker::from_values(values, self.origin.clone()).with_addresses(self.addresses);
+        let local_peer = |broker: &Broker| broker.dledger.as_ref().and_then(|member| member.local_peer().cloned());
+        if local_peer(&new) != local_peer(self) {
+            let message = "the address of this broker in dLegerPeers cannot be changed while it runs".to_owned();
+            errors.push(Error::Contradiction { place: self.values.location("dLegerPeers"), what: message });
         }
-        errors.or(Some((new, changes)))
+        errors.into_result(Some((new, changes)))
     }
 }
 
@@ -95,9 +95,9 @@ pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
 
 fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
     let request = read_properties(&Path::new("request").into(), text).entries;
-    let black = values.list("configBlackList");
-    let is_black = |key: &str| ALWAYS_BLACK.contains(&key) || black.iter().any(|name| name == key);
-    if let Some(entry) = request.iter().find(|entry| is_black(&entry.key)) {
+    let blacklist = values.list("configBlackList");
+    let is_blacklisted = |key: &str| ALWAYS_BLACKLISTED.contains(&key) || blacklist.iter().any(|name| name == key);
+    if let Some(entry) = request.iter().find(|entry| is_blacklisted(&entry.key)) {
         let key = entry.key.clone();
         return Err(Errors(vec![Error::BlackListed { key }]));
     }
@@ -114,7 +114,7 @@ fn update(values: &Values, text: &str, origin: Option<&Path>) -> Result<(Values,
             Err(error) => errors.push(error),
         }
     }
-    errors.or(Some((new, changes)))
+    errors.into_result(Some((new, changes)))
 }
 
 /// None when the key has that value already.
@@ -128,11 +128,11 @@ fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<
             Error::NotImplemented { key: name.to_owned() }
         } else {
             Error::UnknownKey {
-                place: request.place.clone(),
+                place: request.location.clone(),
                 key: name.to_owned(),
                 section: section.title(),
                 nearest: section.nearest(name),
-                elsewhere: section.elsewhere(name),
+                elsewhere: section.other_section_with(name),
             }
         });
     };
@@ -146,24 +146,24 @@ fn change(values: &Values, request: &RawEntry, origin: Option<&Path>) -> Result<
     if old.is_some_and(|old| old.value == value) {
         return Ok(None);
     }
-    let place = values.place(name);
-    if let Some(why) = key.idle {
-        return Err(Error::NoEffect { key: key.name, why });
+    let location = values.location(name);
+    if let Some(reason) = key.idle {
+        return Err(Error::NoEffect { key: key.name, why: reason });
     }
     if !key.reloadable {
         return Err(Error::NotReloadable {
             key: name.to_owned(),
-            file: origin.unwrap_or(&place.file).display().to_string(),
+            file: origin.unwrap_or(&location.file).display().to_string(),
         });
     }
-    let standing = old.and_then(|old| old.place.clone());
+    let set_at = old.and_then(|old| old.location.clone());
     // What container.toml says stays container.toml's; a line in the .conf would be overruled by it or surprise it.
-    let belongs = |origin: &&Path| standing.as_ref().is_none_or(|place| *place.file == **origin);
+    let is_set_in_origin = |origin: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **origin);
     let change = Change {
         key: key.name,
         from: old.map_or_else(String::new, |old| old.value.to_string()),
         to: value.to_string(),
-        file: origin.filter(belongs).map(Path::to_owned),
+        file: origin.filter(is_set_in_origin).map(Path::to_owned),
     };
-    Ok(Some((change, Entry { value, place: standing })))
+    Ok(Some((change, Entry { value, location: set_at })))
 }

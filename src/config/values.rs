@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::checked::DelayLevels;
-use super::error::Place;
+use super::error::SourceLocation;
 use super::keys::{Kind, Section};
 
 /// A value of the right kind and within its bounds.
@@ -58,7 +58,7 @@ pub struct Entry {
     /// The value.
     pub value: Value,
     /// Where it stands; none for defaults.
-    pub place: Option<Place>,
+    pub location: Option<SourceLocation>,
 }
 
 /// The values of one table. Every key of the section is in it, but for computed ones that came to nothing.
@@ -67,7 +67,7 @@ pub struct Values {
     /// Which table.
     pub section: Section,
     /// Where the table begins.
-    pub place: Place,
+    pub location: SourceLocation,
     /// By key.
     pub entries: BTreeMap<&'static str, Entry>,
 }
@@ -79,29 +79,29 @@ impl Values {
     }
 
     /// Where `key` stands, or else where the table begins.
-    pub fn place(&self, key: &str) -> Place {
-        let entry = self.entries.get(key).and_then(|entry| entry.place.as_ref());
-        entry.unwrap_or(&self.place).clone()
+    pub fn location(&self, key: &str) -> SourceLocation {
+        let entry = self.entries.get(key).and_then(|entry| entry.location.as_ref());
+        entry.unwrap_or(&self.location).clone()
     }
 
     /// Whether `key` is given anywhere, not only a default.
-    pub fn stands(&self, key: &str) -> bool {
+    pub fn is_set(&self, key: &str) -> bool {
         let entry = self.entries.get(key);
-        entry.is_some_and(|entry| entry.place.is_some())
+        entry.is_some_and(|entry| entry.location.is_some())
     }
 
     pub fn bool(&self, key: &str) -> bool {
         match self.value(key) {
             Value::Bool(value) => *value,
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     /// A number, size or time in the unit of its key; the bounds of the key fit in `T`.
     pub fn number<T: TryFrom<i64>>(&self, key: &str) -> T {
         match self.value(key) {
-            value @ Value::Int(number) => T::try_from(*number).unwrap_or_else(|_| self.wrong(key, value)),
-            other => self.wrong(key, other),
+            value @ Value::Int(number) => T::try_from(*number).unwrap_or_else(|_| self.panic_wrong_kind(key, value)),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
@@ -116,14 +116,14 @@ impl Values {
     pub fn text(&self, key: &str) -> &str {
         match self.value(key) {
             Value::Text(value) => value,
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     pub fn path(&self, key: &str) -> PathBuf {
         match self.value(key) {
             Value::Path(value) => value.clone(),
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
@@ -134,7 +134,7 @@ impl Values {
     pub fn ip(&self, key: &str) -> IpAddr {
         match self.value(key) {
             Value::Ip(value) => *value,
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
@@ -143,35 +143,35 @@ impl Values {
         match self.value(key) {
             Value::Ip(value) => Ok(*value),
             Value::Text(name) => Err(name),
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     pub fn endpoint(&self, key: &str) -> SocketAddr {
         match self.value(key) {
             Value::Endpoint(value) => *value,
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     pub fn list(&self, key: &str) -> Vec<String> {
         match self.value(key) {
             Value::List(values, _) => values.clone(),
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     pub fn hours_of_day(&self, key: &str) -> Vec<u8> {
         match self.value(key) {
             Value::Hours(hours) => hours.clone(),
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
     pub fn delay_levels(&self, key: &str) -> DelayLevels {
         match self.value(key) {
             Value::Delays(levels, _) => levels.clone(),
-            other => self.wrong(key, other),
+            other => self.panic_wrong_kind(key, other),
         }
     }
 
@@ -183,7 +183,7 @@ impl Values {
     }
 
     /// The table of keys and the code that reads it disagree; a test reads every key at its bounds.
-    fn wrong(&self, key: &str, value: &Value) -> ! {
+    fn panic_wrong_kind(&self, key: &str, value: &Value) -> ! {
         panic!("{key} of {} is {value:?}", self.section.title());
     }
 }

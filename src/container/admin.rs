@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::{self, Config, Outside};
+use crate::config::{self, Config, HostEnv};
 use crate::dispatch::not_supported;
 use crate::env::{Env, TaskKind};
 use crate::protocol::body::data_version::DataVersion;
@@ -46,40 +46,40 @@ enum Change {
 
 /// The service of the container's ports. Cloning is cheap; clones are the same.
 #[derive(Clone)]
-pub(super) struct Requests {
-    shared: Arc<Shared>,
+pub(super) struct AdminService {
+    shared: Arc<AdminState>,
 }
 
-struct Shared {
+struct AdminState {
     supervisor: Supervisor,
     registrar: Registrar,
     config: Arc<Config>,
-    outside: Arc<Outside>,
+    outside: Arc<HostEnv>,
     env: Env,
     owner: Arc<str>,
-    share: crate::env::Share,
+    share: crate::env::PoolShare,
     changes: AtomicUsize,
-    in_force: Mutex<InForce>,
+    current: Mutex<CurrentConfig>,
 }
 
 /// `[container]` as it is now; changes last until the process ends.
-struct InForce {
+struct CurrentConfig {
     container: config::Container,
     version: DataVersion,
 }
 
-impl Requests {
+impl AdminService {
     pub(super) fn new(
         supervisor: Supervisor,
         registrar: Registrar,
         config: Arc<Config>,
-        outside: Arc<Outside>,
+        outside: Arc<HostEnv>,
         env: &Env,
-    ) -> Requests {
+    ) -> AdminService {
         let container = config.container.clone();
         let version = DataVersion::new(Millis(env.clock.now_millis()));
-        Requests {
-            shared: Arc::new(Shared {
+        AdminService {
+            shared: Arc::new(AdminState {
                 supervisor,
                 registrar,
                 config,
@@ -88,15 +88,15 @@ impl Requests {
                 owner: super::OWNER.into(),
                 share: env.pool.share(1, READS_MAX),
                 changes: AtomicUsize::new(0),
-                in_force: Mutex::new(InForce { container, version }),
+                current: Mutex::new(CurrentConfig { container, version }),
             }),
         }
     }
 
     /// Starts an addition, removal or update in a task of its own.
-    fn change(&self, change: Change, command: Command, reply: ReplySlot) {
-        let place = Place::take(&self.shared);
-        let Some(place) = place else { return reply.answer(refusal(&Error::Busy { limit: CHANGES_MAX })) };
+    fn spawn_change(&self, change: Change, command: Command, reply: ReplySlot) {
+        let permit = ChangePermit::try_acquire(&self.shared);
+        let Some(permit) = permit else { return reply.respond(error_response(&Error::Busy { limit: CHANGES_MAX })) };
         let shared = Arc::clone(&self.shared);
         let task = async move {
             let outcome = match change {
@@ -104,12 +104,12 @@ impl Requests {
                 Change::Remove => shared.remove(&command).await,
                 Change::Update => shared.update(&command).await,
             };
-            drop(place);
-            reply.answer(match outcome {
-                Ok(answer) => answer,
+            drop(permit);
+            reply.respond(match outcome {
+                Ok(response) => response,
                 Err(error) => {
                     tracing::warn!(code = command.code, %error, "request to the container refused");
-                    refusal(&error)
+                    error_response(&error)
                 }
             });
         };
@@ -117,38 +117,38 @@ impl Requests {
     }
 }
 
-impl Service for Requests {
+impl Service for AdminService {
     fn request(&self, Request { command, reply, .. }: Request) {
         match command.code {
-            request::ADD_BROKER => self.change(Change::Add, command, reply),
-            request::REMOVE_BROKER => self.change(Change::Remove, command, reply),
-            request::UPDATE_BROKER_CONFIG => self.change(Change::Update, command, reply),
-            request::GET_BROKER_CONFIG => reply.answer(self.shared.show()),
-            other => reply.answer(not_supported(other)),
+            request::ADD_BROKER => self.spawn_change(Change::Add, command, reply),
+            request::REMOVE_BROKER => self.spawn_change(Change::Remove, command, reply),
+            request::UPDATE_BROKER_CONFIG => self.spawn_change(Change::Update, command, reply),
+            request::GET_BROKER_CONFIG => reply.respond(self.shared.get_config()),
+            other => reply.respond(not_supported(other)),
         }
     }
 
     fn closed(&self, _connection: &Connection) {}
 }
 
-impl Shared {
+impl AdminState {
     async fn add(&self, command: &Command) -> Result<Command, Error> {
         let header = AddBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
         let path = header.config_path.map(str::trim).filter(|path| !path.is_empty()).ok_or(Error::NoConfigPath)?;
-        let broker = self.read(PathBuf::from(path)).await?;
-        let (title, store) = (display_name::title(&broker), broker.store.root.clone());
+        let broker = self.read_broker_config(PathBuf::from(path)).await?;
+        let (title, store) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
-        let stays = self.next_start().await.stays(&identity, Path::new(path), &store);
-        tracing::warn!(broker = title, config_path = path, "broker added: {stays}");
-        Ok(told(format!("{title} added: {stays}")))
+        let restart_note = self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store);
+        tracing::warn!(broker = title, config_path = path, "broker added: {restart_note}");
+        Ok(success_with_remark(format!("{title} added: {restart_note}")))
     }
 
     /// The broker a `.conf` describes; files are read on the pool.
-    async fn read(&self, path: PathBuf) -> Result<config::Broker, Error> {
+    async fn read_broker_config(&self, path: PathBuf) -> Result<config::Broker, Error> {
         let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
-        let named = path.clone();
+        let config_path = path.clone();
         let read = self.share.run(move || config.broker_from_conf(&path, &outside)).await;
-        let unreadable = |reason| Error::Unreadable { path: named.clone(), reason };
+        let unreadable = |reason| Error::Unreadable { path: config_path.clone(), reason };
         match read {
             Ok(Ok((broker, warnings))) => {
                 for warning in &warnings.0 {
@@ -171,75 +171,75 @@ impl Shared {
             name: header.broker_name.to_owned(),
             id: header.broker_id,
         };
-        let removed = self.supervisor.remove_meant(&identity).await?;
-        let stays_away = self.next_start().await.stays_away(&removed.identity, &removed.store);
-        tracing::warn!(broker = removed.title(), id_asked_for = %identity.id, "broker removed: {stays_away}");
-        Ok(told(format!("{} removed: {stays_away}", removed.title())))
+        let removed = self.supervisor.remove_matching(&identity).await?;
+        let restart_note = self.config_at_next_start().await.describe_remove_persistence(&removed.identity, &removed.store);
+        tracing::warn!(broker = removed.display_name(), id_asked_for = %identity.id, "broker removed: {restart_note}");
+        Ok(success_with_remark(format!("{} removed: {restart_note}", removed.display_name())))
     }
 
     /// The configuration as its file has it now: an operator may have changed that since the process began.
-    async fn next_start(&self) -> Arc<Config> {
+    async fn config_at_next_start(&self) -> Arc<Config> {
         let (config, outside) = (Arc::clone(&self.config), Arc::clone(&self.outside));
-        let read = self.share.run(move || config.read_again(&outside)).await;
+        let read = self.share.run(move || config.reload(&outside)).await;
         read.ok().flatten().map_or_else(|| Arc::clone(&self.config), Arc::new)
     }
 
-    fn show(&self) -> Command {
-        let in_force = self.in_force();
-        let body = config::properties_text(&in_force.container.effective());
-        let mut answer = Command { body: body.into_bytes().into(), ..success() };
-        answer.ext.set("version", in_force.version_text());
-        answer
+    fn get_config(&self) -> Command {
+        let current = self.current();
+        let body = config::properties_text(&current.container.effective());
+        let mut response = Command { body: body.into_bytes().into(), ..success() };
+        response.ext.set("version", current.version_text());
+        response
     }
 
     /// Changes `[container]` until the process ends; all of the request or nothing.
     async fn update(&self, command: &Command) -> Result<Command, Error> {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body).map_err(|_| Error::NotProperties)?;
-        let (answer, name_servers) = {
-            let mut in_force = self.in_force();
-            let (container, changes) = in_force.container.update(text).map_err(Error::Config)?;
-            if container.namesrv_addrs.is_empty() && !in_force.container.namesrv_addrs.is_empty() {
+        let (response, name_servers) = {
+            let mut current = self.current();
+            let (container, changes) = current.container.update(text).map_err(Error::Config)?;
+            if container.namesrv_addrs.is_empty() && !current.container.namesrv_addrs.is_empty() {
                 return Err(Error::NoNameServer);
             }
             for change in &changes {
                 tracing::info!(key = change.key, from = change.from, to = change.to, "container configuration changed");
             }
             if !changes.is_empty() {
-                in_force.version.next(Millis(self.env.clock.now_millis()), 0);
+                current.version.next(Millis(self.env.clock.now_millis()), 0);
             }
-            in_force.container = container;
-            let mut answer = success();
-            answer.ext.set("version", in_force.version_text());
-            (answer, in_force.container.namesrv_addrs.clone())
+            current.container = container;
+            let mut response = success();
+            response.ext.set("version", current.version_text());
+            (response, current.container.namesrv_addrs.clone())
         };
         self.registrar.set_name_servers(name_servers).await;
-        Ok(answer)
+        Ok(response)
     }
 
-    fn in_force(&self) -> MutexGuard<'_, InForce> {
-        self.in_force.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, CurrentConfig> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl InForce {
+impl CurrentConfig {
     fn version_text(&self) -> String {
         String::from_utf8_lossy(&json::to_java(&self.version)).into_owned()
     }
 }
 
 /// One of the places for changes, given back when dropped.
-struct Place(Arc<Shared>);
+struct ChangePermit(Arc<AdminState>);
 
-impl Place {
-    fn take(shared: &Arc<Shared>) -> Option<Place> {
-        let admit = |under_way| (under_way < CHANGES_MAX).then_some(under_way + 1);
+impl ChangePermit {
+    fn try_acquire(shared: &Arc<AdminState>) -> Option<ChangePermit> {
+        let admit = |in_flight| (in_flight < CHANGES_MAX).then_some(in_flight + 1);
         let taken = shared.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit);
-        taken.is_ok().then(|| Place(Arc::clone(shared)))
+        taken.is_ok().then(|| ChangePermit(Arc::clone(shared)))
     }
 }
 
-impl Drop for Place {
+impl Drop for ChangePermit {
     fn drop(&mut self) {
         self.0.changes.fetch_sub(1, Ordering::AcqRel);
     }
@@ -250,11 +250,11 @@ fn success() -> Command {
 }
 
 /// Done, and this is worth knowing; `mqadmin` itself shows no remark of a success.
-fn told(remark: String) -> Command {
+fn success_with_remark(remark: String) -> Command {
     Command { remark: Some(remark), ..success() }
 }
 
-fn refusal(error: &Error) -> Command {
+fn error_response(error: &Error) -> Command {
     let code = match error {
         Error::NotExist | Error::NotThatOne { .. } => response::BROKER_NOT_EXIST,
         Error::Busy { .. } => response::SYSTEM_BUSY,

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{Config, Errors, Outside, Warning, Warnings};
+use crate::config::{Config, Errors, HostEnv, Warning, Warnings};
 
 use super::process::fd_budget;
 use super::{BrokerStatus, Container, NameServer, StartError, State, environment, outside};
 
 /// How often [`Container::ready`] looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A configuration that can be started.
 pub struct Configuration {
@@ -39,7 +39,7 @@ impl Configuration {
     }
 
     /// The `content` of `path`, which is to run.
-    pub(crate) fn read(path: &Path, content: &[u8], outside: &Outside) -> Result<Configuration, Errors> {
+    pub(crate) fn read(path: &Path, content: &[u8], outside: &HostEnv) -> Result<Configuration, Errors> {
         let (config, mut warnings) = Config::load(path, content, outside)?;
         config.warn_unregistered(&mut warnings);
         Ok(Configuration { config, warnings })
@@ -103,14 +103,14 @@ impl Container {
             let (now, brokers) = (self.supervisor.now(), self.brokers());
             let failed = brokers.iter().filter(|broker| matches!(broker.state, State::Failed { .. }));
             let reasons: Vec<String> =
-                failed.map(|broker| format!("{}: {}", broker.title(), broker.detail(now))).collect();
+                failed.map(|broker| format!("{}: {}", broker.display_name(), broker.detail(now))).collect();
             if !reasons.is_empty() {
                 return Err(NotReady(reasons));
             }
             if brokers.iter().all(|broker| broker.is_ready(now)) {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     }
 

@@ -8,13 +8,13 @@ use metrics::SharedString;
 use serde_json::{Value, json};
 
 use super::StartError;
-use super::supervisor::status::role_word;
+use super::supervisor::status::raft_role_name;
 use crate::config;
-use crate::controller::{self, Appends, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, Opened, Rpc};
+use crate::controller::{self, AppendStats, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, Rpc};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, Source, count};
+use crate::observe::exposition::{Buckets, Exposition, Source, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
@@ -37,13 +37,13 @@ impl Controller {
         env: &Env,
         dispatch: &Dispatch,
         metrics: &ProcessMetrics,
-    ) -> Result<(Controller, Opened), StartError> {
+    ) -> Result<(Controller, OpenPort), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
         // A Java Controller that still runs holds nothing but its port, and its log must not be taken over yet.
-        let taken = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
-        drop(remoting::bind(address, remoting::BACKLOG).map_err(taken)?);
+        let bind_error = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
+        drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
         let handle = controller::start(config, env, dispatch.transport()).await?;
-        let admission = Admission::observed(
+        let admission = Admission::with_observer(
             Port::Controller,
             AdmissionLimits::default(),
             Arc::clone(&env.clock),
@@ -55,11 +55,11 @@ impl Controller {
 
     /// Whether it is of use to brokers, and its line of /readyz.
     pub(super) fn readiness(&self) -> (bool, String) {
-        let (config, Status { raft, catches_up, disk_trouble, .. }) = (&self.config, self.handle.status());
+        let (config, Status { raft, is_catching_up: catches_up, disk_error: disk_trouble, .. }) = (&self.config, self.handle.status());
         let state = match (raft.leader, disk_trouble) {
             _ if !self.handle.is_running() => Err("does not run, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
-            (None, _) if raft.needs_everybody => {
+            (None, _) if raft.needs_all_voters => {
                 Err("has no leader: one has lost its file, so all of them must run".to_owned())
             }
             (None, _) if catches_up => {
@@ -75,14 +75,14 @@ impl Controller {
                 raft.term
             )),
         };
-        let (Ok(words) | Err(words)) = &state;
-        (state.is_ok(), format!("Controller {} {words}", config.title()))
+        let (Ok(description) | Err(description)) = &state;
+        (state.is_ok(), format!("Controller {} {description}", config.display_name()))
     }
 
     /// Its part of /brokers.
     pub(super) fn json(&self) -> Value {
         let (config, Status { raft, groups, .. }) = (&self.config, self.handle.status());
-        let show = |group: &GroupStatus| {
+        let group_json = |group: &GroupStatus| {
             json!({
                 "cluster": group.cluster,
                 "name": group.name,
@@ -97,29 +97,29 @@ impl Controller {
             "group": config.group,
             "member": config.id_of(config.me),
             "address": config.address_of(config.me),
-            "role": role_word(raft.role),
+            "role": raft_role_name(raft.role),
             "term": raft.term.0,
             "leader": raft.leader.map(|leader| config.id_of(leader.0)),
             "leader_address": raft.leader.map(|leader| config.address_of(leader.0)),
-            "brokers": groups.iter().map(show).collect::<Vec<_>>(),
+            "brokers": groups.iter().map(group_json).collect::<Vec<_>>(),
         })
     }
 
     /// Its series as of now, except those of requests.
-    pub(super) fn source(&self) -> Source {
+    pub(super) fn metrics_source(&self) -> Source {
         let (config, status) = (Arc::clone(&self.config), self.handle.status());
         let id = config.id_of(config.me);
-        Box::new(move |page| {
-            let mut page = Labelled { page, base: [config.address_of(config.me), &config.group, &id] };
+        Box::new(move |out| {
+            let mut out = ControllerSamples { out, base_labels: [config.address_of(config.me), &config.group, &id] };
             let role = match status.raft.role {
                 Role::PreCandidate | Role::Candidate => 1,
                 Role::Follower => 2,
                 Role::Leader => 3,
             };
-            page.add(&series::CONTROLLER_ROLE, &[], role);
-            page.add(&series::CONTROLLER_DISK_USAGE, &[], status.file_bytes as u64);
-            status.groups.iter().for_each(|group| page.add_group(group));
-            page.add_appends(&status.appends);
+            out.add(&series::CONTROLLER_ROLE, &[], role);
+            out.add(&series::CONTROLLER_DISK_USAGE, &[], status.file_bytes as u64);
+            status.groups.iter().for_each(|group| out.add_group(group));
+            out.add_appends(&status.appends);
         })
     }
 }
@@ -127,13 +127,13 @@ impl Controller {
 /// Records each answered request in the long-lived recorder.
 fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(Rpc, Duration) + use<> {
     let shared = |value: &str| SharedString::from_shared(value.into());
-    let base = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(shared);
+    let base_labels = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(shared);
     move |rpc, took| {
-        if Port::Controller.terms(rpc.request).is_none() {
+        if Port::Controller.policy(rpc.request).is_none() {
             return;
         }
         let name = shared(&format!("CONTROLLER_{}", rpc.request_name().trim_start_matches("CONTROLLER_")));
-        let labels = [&base[..], &[name]].concat();
+        let labels = [&base_labels[..], &[name]].concat();
         metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(took.as_micros() as f64);
         // As in Java, a refusal with one of the Controller's own codes counts as handled.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
@@ -146,20 +146,20 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
 }
 
 /// A page whose samples begin with the labels that Java gives a Controller.
-struct Labelled<'a> {
-    page: &'a mut Exposition,
-    base: [&'a str; 3],
+struct ControllerSamples<'a> {
+    out: &'a mut Exposition,
+    base_labels: [&'a str; 3],
 }
 
-impl Labelled<'_> {
+impl ControllerSamples<'_> {
     fn add(&mut self, family: &'static Family, labels: &[&str], value: u64) {
-        if self.page.wants(&[family]) {
-            self.page.add(family, None, &[&self.base, labels].concat(), count(value));
+        if self.out.wants(&[family]) {
+            self.out.add(family, None, &[&self.base_labels, labels].concat(), to_sample(value));
         }
     }
 
     fn histogram(&mut self, family: &'static Family, labels: &[&str], buckets: Buckets<'_, u64>) {
-        self.page.histogram(family, None, &[&self.base, labels].concat(), buckets);
+        self.out.histogram(family, None, &[&self.base_labels, labels].concat(), buckets);
     }
 
     fn add_group(&mut self, group: &GroupStatus) {
@@ -171,11 +171,11 @@ impl Labelled<'_> {
         self.add(&series::CONTROLLER_ELECTIONS, &[cluster, name, "no_master_elected"], elections.without_master);
     }
 
-    fn add_appends(&mut self, appends: &Appends) {
+    fn add_appends(&mut self, appends: &AppendStats) {
         self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.committed.iter().sum());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
         let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
-        let buckets = Buckets { bounds: &bounds, counts: &appends.committed, sum: count(appends.millis * 1_000) };
+        let buckets = Buckets { bounds: &bounds, counts: &appends.committed, sum: to_sample(appends.total_millis * 1_000) };
         self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }
 }

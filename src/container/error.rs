@@ -42,7 +42,7 @@ pub enum StartError {
 
 /// Why a broker may not have the folder of its configuration.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum StoreDirError {
     /// It is another broker's.
     #[error(transparent)]
     Foreign(store::Error),

@@ -55,32 +55,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Config, Outside};
-use crate::dispatch::{Admission, AdmissionLimits, Dispatch, Opened};
+use crate::config::{Config, HostEnv};
+use crate::dispatch::{Admission, AdmissionLimits, Dispatch, OpenPort};
 use crate::env::{Env, Tasks};
 use crate::namesrv;
-use crate::observe::http::{Bound, Server};
+use crate::observe::http::{BoundListener, Server};
 use crate::protocol::requests::Port;
 use crate::proxy::{NameServerAddresses, Proxy};
 use crate::remoting::{Client, Limits, Service, Transport};
 
-use crate::cluster::masters::Masters;
-use crate::cluster::members::Members;
+use crate::cluster::masters::LocalMasters;
+use crate::cluster::members::DledgerTransport;
 use crate::cluster::registration::Registrar;
-use admin::Requests;
+use admin::AdminService;
 use controller::Controller;
-use http::scrape::Scrape;
+use http::scrape::Scraper;
 use shared::Shared;
 
 #[doc(hidden)]
 pub use crate::cluster::registration;
 pub use api::{Addresses, Configuration, NotReady};
-pub use error::{Error, FolderError, StartError};
+pub use error::{Error, StoreDirError, StartError};
 pub use process::host::{environment, outside};
 pub use process::{Exit, Outcome, run, run_to_end};
 pub use supervisor::Supervisor;
 pub use supervisor::status::{BrokerStatus, Serving, State};
-pub use supervisor::store_dirs::check_folders;
+pub use supervisor::store_dirs::check_store_dirs;
 
 /// Owner of the container's own ports.
 const OWNER: &str = "container";
@@ -89,26 +89,26 @@ const OWNER: &str = "container";
 const NAMESRV_OWNER: &str = "namesrv";
 
 /// How long the shutdown waits for tasks that are left after everything was told to end.
-const TASKS_PATIENCE: Duration = Duration::from_secs(2);
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running container.
 pub struct Container {
     supervisor: Supervisor,
     registrar: Registrar,
-    members: Members,
+    dledger_transport: DledgerTransport,
     namesrv: Option<NameServer>,
-    controller: Option<(Controller, Opened)>,
+    controller: Option<(Controller, OpenPort)>,
     http: Option<Server>,
     proxy: Option<Proxy>,
     /// None when the process was started with the file of a broker or a NameServer.
-    ports: Option<[Opened; 2]>,
+    ports: Option<[OpenPort; 2]>,
     tasks: Tasks,
 }
 
 /// The NameServer inside.
 struct NameServer {
     handle: namesrv::Handle,
-    port: Opened,
+    port: OpenPort,
 }
 
 impl Container {
@@ -116,7 +116,7 @@ impl Container {
     ///
     /// # Errors
     /// [`StartError`] when the container itself cannot run; nothing of it is left then. A broker that fails is no error.
-    pub async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container, StartError> {
+    pub async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container, StartError> {
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let started = start(config, outside, &env).await;
         if started.is_err() {
@@ -128,7 +128,7 @@ impl Container {
 
     /// Waits until every broker has served or failed once.
     pub async fn settled(&self) {
-        self.supervisor.settled().await;
+        self.supervisor.wait_first_start().await;
     }
 
     /// The brokers.
@@ -158,29 +158,29 @@ impl Container {
         }
         let mut unsaved = self.supervisor.stop_all().await;
         if let Some((Controller { handle, .. }, port)) = self.controller {
-            if tokio::time::timeout(TASKS_PATIENCE, handle.stop()).await.is_err() {
+            if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
                 tracing::warn!("the Controller's disk or one of its connections does not answer");
             }
             port.close().await;
         }
         if let Some(NameServer { handle, port }) = self.namesrv {
             port.close().await;
-            if tokio::time::timeout(TASKS_PATIENCE, handle.stop()).await.is_err() {
+            if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
                 unsaved.push(format!("{NAMESRV_OWNER}: the disk of kvConfigPath does not answer"));
             }
         }
-        self.members.stop().await;
+        self.dledger_transport.stop().await;
         self.registrar.stop().await;
         self.tasks.cancel();
-        if tokio::time::timeout(TASKS_PATIENCE, self.tasks.ended()).await.is_err() {
+        if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.tasks.ended()).await.is_err() {
             tracing::warn!("tasks were left behind by the shutdown");
         }
         unsaved
     }
 }
 
-async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container, StartError> {
-    let transport = Transport::new(limits(&config));
+async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container, StartError> {
+    let transport = Transport::new(transport_limits(&config));
     let dispatch = Dispatch::new(&transport, &env.tasks);
     let config = Arc::new(config);
 
@@ -196,32 +196,32 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
         env: env.clone(),
         dispatch: dispatch.clone(),
         registrar: registrar.clone(),
-        own_names_since: config.names_only_itself().then(|| env.clock.monotonic()),
-        masters: Masters::new(),
-        members: Members::start(env),
+        embedded_namesrv_since: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
+        masters: LocalMasters::new(),
+        dledger_transport: DledgerTransport::start(env),
         client: Client::new(&OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         bind: config.container.bind,
-        lives: env.tasks.child(),
+        lifecycles: env.tasks.child(),
     });
-    let members = shared.members.clone();
+    let dledger_transport = shared.dledger_transport.clone();
     let supervisor = Supervisor::new(shared, Arc::clone(&config));
 
     let http = match &config.http {
         Some(options) => {
-            Some(Bound::to(options.listen).map_err(|source| StartError::Http { address: options.listen, source })?)
+            Some(BoundListener::bind(options.listen).map_err(|source| StartError::Http { address: options.listen, source })?)
         }
         None => None,
     };
 
-    let requests = Requests::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(outside), env);
-    let own = config.container.ports;
+    let requests = AdminService::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(outside), env);
+    let own_ports = config.container.ports;
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(requests.clone());
         dispatch.open(&OWNER.into(), SocketAddr::new(config.container.bind, port), Some(&admission), service)
     };
-    let ports = match own.are_open() {
-        true => Some([open(own.main)?, open(own.fast)?]),
+    let ports = match own_ports.are_open() {
+        true => Some([open(own_ports.main)?, open(own_ports.fast)?]),
         false => None,
     };
 
@@ -231,12 +231,12 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     supervisor.start_all();
     // Only now: a page without brokers would say that all are ready.
     let scrape =
-        Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config, metrics);
-    let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::figures));
+        Scraper::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), dledger_transport.clone()), env, &config, metrics);
+    let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::metrics));
     let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
-    let pages = http::routes::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
-    let http = http.map(|bound| bound.serve(Arc::new(pages), &env.tasks));
-    Ok(Container { supervisor, registrar, members, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
+    let routes = http::routes::ContainerRoutes::new(supervisor.clone(), registrar.clone(), env, scrape);
+    let http = http.map(|bound| bound.serve(Arc::new(routes), &env.tasks));
+    Ok(Container { supervisor, registrar, dledger_transport, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
 }
 
 fn namesrv_addresses(registrar: Registrar) -> NameServerAddresses {
@@ -259,7 +259,7 @@ async fn start_namesrv(
 }
 
 /// `[container.limits]` as the sockets want them; what has no key keeps its default.
-fn limits(config: &Config) -> Limits {
+fn transport_limits(config: &Config) -> Limits {
     let container = &config.container;
     Limits {
         connections: container.limits.connections as u64,

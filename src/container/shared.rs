@@ -7,9 +7,9 @@ use crate::dispatch::Dispatch;
 use crate::env::{Env, Tasks};
 use crate::remoting::Client;
 
-use crate::cluster::escape::Ways;
-use crate::cluster::masters::Masters;
-use crate::cluster::members::Members;
+use crate::cluster::escape::EscapeContext;
+use crate::cluster::masters::LocalMasters;
+use crate::cluster::members::DledgerTransport;
 use crate::cluster::registration::Registrar;
 
 /// Handed to every life; nothing in it belongs to one broker.
@@ -18,32 +18,32 @@ pub(crate) struct Shared {
     pub(crate) dispatch: Dispatch,
     pub(crate) registrar: Registrar,
     /// When the only NameServer began, if it is the one inside.
-    pub(crate) own_names_since: Option<Duration>,
+    pub(crate) embedded_namesrv_since: Option<Duration>,
     /// Of this process, for the slaves in it.
-    pub(crate) masters: Masters,
+    pub(crate) masters: LocalMasters,
     /// Between the members of DLedger groups.
-    pub(crate) members: Members,
+    pub(crate) dledger_transport: DledgerTransport,
     /// Calls of brokers to other brokers.
     pub(crate) client: Client,
     /// Where all ports of brokers listen.
     pub(crate) bind: IpAddr,
     /// The lives, so that the container can wait for their end.
-    pub(crate) lives: Tasks,
+    pub(crate) lifecycles: Tasks,
 }
 
 /// Brokers elsewhere have found a NameServer that is back by then.
-const NAMES_MILLIS: u64 = 10_000;
+const NAMESRV_WARMUP_MILLIS: u64 = 10_000;
 
 impl Shared {
     /// Whether what the NameServers say of other brokers is more than chance.
-    pub(crate) fn knows_names(&self) -> bool {
-        let age = |began| self.env.clock.monotonic().saturating_sub(began);
-        self.own_names_since.is_none_or(|began| age(began) >= Duration::from_millis(NAMES_MILLIS))
+    pub(crate) fn is_namesrv_warm(&self) -> bool {
+        let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
+        self.embedded_namesrv_since.is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
     }
 
     /// How messages of one broker find another master.
-    pub(crate) fn ways(&self) -> Ways {
+    pub(crate) fn escape_context(&self) -> EscapeContext {
         let Shared { env, client, masters, registrar, .. } = self;
-        Ways { env: env.clone(), client: client.clone(), masters: masters.clone(), registrar: registrar.clone() }
+        EscapeContext { env: env.clone(), client: client.clone(), masters: masters.clone(), registrar: registrar.clone() }
     }
 }

@@ -11,30 +11,30 @@ use std::cmp::Reverse;
 
 use super::error::Error;
 use super::groups::{Group, LEASE_MILLIS_MAX, Master};
-use super::liveness::{Contact, Heartbeat, Tenure, Watch};
+use super::liveness::{ConnectionState, Heartbeat, MasterState, GroupLiveness};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
 
 /// How long the first election among older logs waits for the longest of them.
-const GATHERING_MILLIS: i64 = 3_000;
+const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 
 /// How long an election waits for the slaves of a master that was killed to say how far they have come.
-const ROLL_CALL_MILLIS: i64 = 100;
+const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
 /// Epochs that are passed over above the newest of an older log: a replica that is away may have a few more.
 const EPOCHS_SKIPPED: i32 = 1_000;
 
 /// What a leader's decisions depend on, besides the group.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Circumstances {
+pub(super) struct ElectionContext {
     pub(super) now: Moment,
     /// From when a lease counts that is granted now.
     pub(super) confirmed_at: Moment,
     /// No lease that this leader does not know of began after it.
-    pub(super) inherited: Moment,
+    pub(super) inherited_lease_start: Moment,
     /// When a replica counts as silent that was never heard.
-    pub(super) unheard_silent_at: Moment,
+    pub(super) first_heartbeat_deadline: Moment,
     /// `enableElectUncleanMaster`.
     pub(super) elects_unclean: bool,
 }
@@ -42,97 +42,97 @@ pub(super) struct Circumstances {
 /// One broker name before the leader.
 pub(super) struct Election<'a> {
     pub(super) group: &'a mut Group,
-    pub(super) watch: &'a mut Watch,
-    pub(super) at: Circumstances,
+    pub(super) liveness: &'a mut GroupLiveness,
+    pub(super) context: ElectionContext,
 }
 
 impl Election<'_> {
     /// Replaces a master that is gone, or finds one for a group without. Returns when time alone may change that.
     pub(super) fn supervise(&mut self) -> Option<Moment> {
-        let Some(master) = self.group.master else { return self.fill_vacancy() };
-        let is_unfit = |id| self.watch.heard.get(&id).is_some_and(|heard| heard.says(|report| report.unfit));
-        let has_fitter = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
+        let Some(master) = self.group.master else { return self.elect_if_masterless() };
+        let is_unfit = |id| self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.reports(|report| report.unfit));
+        let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
         // One of ours that Java's Controller has elected gets no lease before it is elected again.
         let lacks_lease =
-            master.life.is_none() && self.watch.heard.get(&master.id).is_some_and(|heard| heard.report.is_some());
-        self.watch.tenure.hands_over = self.watch.tenure.is_asked_to_go || has_fitter || lacks_lease;
-        let (due, why) = match self.has_left(master) {
-            Some(why) => (self.roll_call(master), why),
-            None if self.watch.tenure.hands_over => (self.lease_end(master), "the master was to hand over"),
-            None => (self.lease_end(master).max(self.silent_at(master)), "the master was silent"),
+            master.life.is_none() && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
+        self.liveness.master_state.is_handing_over = self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease;
+        let (due, why) = match self.departure_reason(master) {
+            Some(why) => (self.await_fresh_heartbeats(master), why),
+            None if self.liveness.master_state.is_handing_over => (self.lease_end(master), "the master was to hand over"),
+            None => (self.lease_end(master).max(self.heartbeat_deadline(master)), "the master was silent"),
         };
-        if self.at.now < due {
+        if self.context.now < due {
             return Some(due);
         }
         if let Some(successor) = self.best_in_sync().or_else(|| self.best_unclean()) {
             self.elect(successor, why);
-            return self.group.master.map(|master| self.silent_at(master));
+            return self.group.master.map(|master| self.heartbeat_deadline(master));
         }
-        self.group.lose_master();
-        self.end_tenure();
-        self.watch.elections.without_master += 1;
+        self.group.clear_master();
+        self.reset_master_state();
+        self.liveness.elections.without_master += 1;
         let Group { name, in_sync, .. } = &*self.group;
         tracing::warn!(broker = name, why, ?in_sync, "no master until a replica of the SyncStateSet is back");
         None
     }
 
     /// Until when to wait for new heartbeats: under load the longest log would seem to be that of whoever spoke last.
-    fn roll_call(&mut self, master: Master) -> Moment {
-        let was_killed = self.watch.heard.get(&master.id).is_some_and(|heard| heard.contact == Contact::Ended);
-        let since = self.watch.tenure.called_at.unwrap_or(self.at.now);
-        let rivals = || self.candidates().filter(|(id, _)| self.group.in_sync.contains(id));
-        if !was_killed || rivals().count() < 2 || rivals().all(|(_, heard)| heard.report.is_none() || heard.at >= since)
+    fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
+        let was_killed = self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.connection_state == ConnectionState::ProcessEnded);
+        let since = self.liveness.master_state.heartbeats_requested_at.unwrap_or(self.context.now);
+        let in_sync_candidates = || self.candidates().filter(|(id, _)| self.group.in_sync.contains(id));
+        if !was_killed || in_sync_candidates().count() < 2 || in_sync_candidates().all(|(_, heartbeat)| heartbeat.report.is_none() || heartbeat.received_at >= since)
         {
-            return self.at.now;
+            return self.context.now;
         }
         // Ours are told of a hand-over, and answer with a heartbeat.
-        (self.watch.tenure.called_at, self.watch.tenure.hands_over) = (Some(since), true);
-        since.plus(ROLL_CALL_MILLIS)
+        (self.liveness.master_state.heartbeats_requested_at, self.liveness.master_state.is_handing_over) = (Some(since), true);
+        since.plus(FRESH_HEARTBEAT_WAIT_MILLIS)
     }
 
-    fn fill_vacancy(&mut self) -> Option<Moment> {
+    fn elect_if_masterless(&mut self) -> Option<Moment> {
         // Of a master that an operator has cleaned away.
-        if let Some(until) = self.watch.tenure.leased_until.filter(|until| self.at.now < *until) {
+        if let Some(until) = self.liveness.master_state.leased_until.filter(|until| self.context.now < *until) {
             return Some(until);
         }
         if self.group.in_sync.is_empty() {
-            return self.gather();
+            return self.run_first_election();
         }
-        let successor = self.best_in_sync().or_else(|| self.best_compared()).or_else(|| self.best_unclean())?;
+        let successor = self.best_in_sync().or_else(|| self.longest_log_in_sync()).or_else(|| self.best_unclean())?;
         self.elect(successor, "there was no master");
-        self.group.master.map(|master| self.silent_at(master))
+        self.group.master.map(|master| self.heartbeat_deadline(master))
     }
 
     /// The first election. Java's brokers ask for it themselves.
-    fn gather(&mut self) -> Option<Moment> {
-        let (longest, heard) = self.candidates().max_by_key(rank).filter(|_| self.has_candidate_of_ours())?;
-        let is_anybody_unheard = self.group.ids().any(|id| !self.watch.heard.contains_key(&id));
-        let wait = if heard.log.1.0 > 0 || is_anybody_unheard { GATHERING_MILLIS } else { 0 };
-        let due = self.watch.tenure.gathers_since.get_or_insert(self.at.now).plus(wait);
-        if self.at.now < due {
+    fn run_first_election(&mut self) -> Option<Moment> {
+        let (longest, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
+        let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
+        let wait = if heartbeat.log_end.1.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
+        let due = self.liveness.master_state.first_election_since.get_or_insert(self.context.now).plus(wait);
+        if self.context.now < due {
             return Some(due);
         }
         self.elect(longest, "the first election");
-        self.group.master.map(|master| self.silent_at(master))
+        self.group.master.map(|master| self.heartbeat_deadline(master))
     }
 
     /// A replica finds no master. Among Java's the first one that asks becomes the first master.
-    pub(super) fn volunteer(&mut self, id: i64) {
-        if self.group.in_sync.is_empty() && self.group.replica(id).is_some() && !self.has_candidate_of_ours() {
+    pub(super) fn elect_first_requester(&mut self, id: i64) {
+        if self.group.in_sync.is_empty() && self.group.replica(id).is_some() && !self.has_native_candidate() {
             self.elect(id, "the first election");
         }
     }
 
     /// An operator wants that one; false while the master has not made way.
     pub(super) fn designate(&mut self, id: i64) -> Result<bool, Error> {
-        let is_allowed = self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.at.elects_unclean;
+        let is_allowed = self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
         let is_eligible = is_allowed && self.candidates().any(|(other, _)| other == id);
-        self.watch.tenure.is_asked_to_go = is_eligible;
+        self.liveness.master_state.is_handover_requested = is_eligible;
         if !is_eligible {
             return Err(Error::NotElected);
         }
         let may_write = |master: Master| {
-            master.life.is_some() && self.has_left(master).is_none() && self.at.now < self.lease_end(master)
+            master.life.is_some() && self.departure_reason(master).is_none() && self.context.now < self.lease_end(master)
         };
         if self.group.master.is_some_and(may_write) {
             return Ok(false);
@@ -142,19 +142,19 @@ impl Election<'_> {
     }
 
     /// The answer to the heartbeat of a replica of ours.
-    pub(super) fn lease(&mut self, id: i64, life: i64) -> Command {
-        let (now, hand_over) = (self.at.now, self.watch.tenure.hands_over);
-        let holder = self.group.master.filter(|master| master.id == id && master.life == Some(life) && !hand_over);
+    pub(super) fn lease_response(&mut self, id: i64, incarnation: i64) -> Command {
+        let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
+        let holder = self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
         // A registration of its former life may have come late, and its slaves would look for it there.
-        if let (Some(_), Some(heard)) = (holder, self.watch.heard.get(&id))
-            && heard.life() == Some(life)
+        if let (Some(_), Some(heartbeat)) = (holder, self.liveness.heartbeats.get(&id))
+            && heartbeat.incarnation() == Some(incarnation)
             && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
         {
-            replica.address.clone_from(&heard.address);
+            replica.address.clone_from(&heartbeat.address);
         }
-        let until = holder.map(|master| self.at.confirmed_at.plus(master.lease_millis));
-        self.watch.tenure.leased_until = self.watch.tenure.leased_until.max(until);
-        let alive = self.group.ids().filter(|id| self.watch.alive(*id, now).is_some());
+        let until = holder.map(|master| self.context.confirmed_at.plus(master.lease_millis));
+        self.liveness.master_state.leased_until = self.liveness.master_state.leased_until.max(until);
+        let alive = self.group.ids().filter(|id| self.liveness.live_heartbeat(*id, now).is_some());
         let alive = alive.map(|id| id.to_string()).collect::<Vec<_>>().join(";");
         let header = LeaseResponse {
             master_epoch: self.group.master_epoch,
@@ -163,104 +163,104 @@ impl Election<'_> {
             master_life: self.group.master.and_then(|master| master.life),
             lease_millis: until.map_or(0, |until| until.since(now).max(0)),
             hand_over,
-            elects_unclean: self.at.elects_unclean,
+            elects_unclean: self.context.elects_unclean,
             alive_ids: Some(&alive),
         };
-        let mut answer = self.group.set_answer();
-        header.encode(&mut answer.ext);
-        answer
+        let mut response = self.group.sync_state_set_response();
+        header.encode(&mut response.ext);
+        response
     }
 
     /// Why it is certain that the master writes no more.
-    fn has_left(&self, master: Master) -> Option<&'static str> {
-        let heard = self.watch.heard.get(&master.id)?;
-        if heard.says(|report| report.spent_epoch >= self.group.master_epoch) {
+    fn departure_reason(&self, master: Master) -> Option<&'static str> {
+        let heartbeat = self.liveness.heartbeats.get(&master.id)?;
+        if heartbeat.reports(|report| report.spent_epoch >= self.group.master_epoch) {
             return Some("the master gave up its epoch");
         }
-        let is_the_elected = heard.life() == master.life && self.group.master_address() == Some(&heard.address);
-        (is_the_elected && heard.contact == Contact::Ended).then_some("the master's process ended")
+        let is_elected_process = heartbeat.incarnation() == master.life && self.group.master_address() == Some(&heartbeat.address);
+        (is_elected_process && heartbeat.connection_state == ConnectionState::ProcessEnded).then_some("the master's process ended")
     }
 
     fn lease_end(&self, master: Master) -> Moment {
-        let inherited = self.at.inherited.plus(master.lease_millis);
-        self.watch.tenure.leased_until.map_or(inherited, |until| until.max(inherited))
+        let inherited_lease_start = self.context.inherited_lease_start.plus(master.lease_millis);
+        self.liveness.master_state.leased_until.map_or(inherited_lease_start, |until| until.max(inherited_lease_start))
     }
 
-    fn silent_at(&self, master: Master) -> Moment {
-        let unheard = self.watch.tenure.leased_until.unwrap_or(self.at.unheard_silent_at);
-        self.watch.heard.get(&master.id).map_or(unheard, Heartbeat::silent_at)
+    fn heartbeat_deadline(&self, master: Master) -> Moment {
+        let fallback = self.liveness.master_state.leased_until.unwrap_or(self.context.first_heartbeat_deadline);
+        self.liveness.heartbeats.get(&master.id).map_or(fallback, Heartbeat::expires_at)
     }
 
     /// One whose connection is closed may have died with the master.
     fn candidates(&self) -> impl Iterator<Item = (i64, &Heartbeat)> {
-        let alive = self.group.ids().filter_map(|id| Some((id, self.watch.alive(id, self.at.now)?)));
-        alive.filter(|(_, heard)| matches!(heard.contact, Contact::Open(_)) && !heard.says(|report| report.learner))
+        let alive = self.group.ids().filter_map(|id| Some((id, self.liveness.live_heartbeat(id, self.context.now)?)));
+        alive.filter(|(_, heartbeat)| matches!(heartbeat.connection_state, ConnectionState::Open(_)) && !heartbeat.reports(|report| report.learner))
     }
 
-    fn has_candidate_of_ours(&self) -> bool {
-        self.candidates().any(|(_, heard)| heard.report.is_some())
+    fn has_native_candidate(&self) -> bool {
+        self.candidates().any(|(_, heartbeat)| heartbeat.report.is_some())
     }
 
     /// Of those that have all that was acknowledged.
     fn best_in_sync(&self) -> Option<i64> {
-        let whole = self
+        let complete = self
             .candidates()
-            .filter(|(id, heard)| self.group.in_sync.contains(id) && !heard.says(|report| report.in_doubt));
-        whole.max_by_key(|candidate| (!candidate.1.says(|report| report.unfit), rank(candidate))).map(|(id, _)| id)
+            .filter(|(id, heartbeat)| self.group.in_sync.contains(id) && !heartbeat.reports(|report| report.in_doubt));
+        complete.max_by_key(|candidate| (!candidate.1.reports(|report| report.unfit), rank(candidate))).map(|(id, _)| id)
     }
 
     /// Any may have lost bytes: the longest log, once all of the set are here and know that no log grows any more.
-    fn best_compared(&self) -> Option<i64> {
-        let rests = |heard: &Heartbeat| !heard.says(|report| report.known_epoch != self.group.master_epoch);
-        let all_rest = self.group.in_sync.iter().all(|id| self.watch.alive(*id, self.at.now).is_some_and(rests));
-        let longest = self.group.in_sync.iter().filter_map(|id| Some(self.watch.heard.get(id)?.log)).max();
+    fn longest_log_in_sync(&self) -> Option<i64> {
+        let has_stopped_writing = |heartbeat: &Heartbeat| !heartbeat.reports(|report| report.known_epoch != self.group.master_epoch);
+        let all_stopped_writing = self.group.in_sync.iter().all(|id| self.liveness.live_heartbeat(*id, self.context.now).is_some_and(has_stopped_writing));
+        let longest = self.group.in_sync.iter().filter_map(|id| Some(self.liveness.heartbeats.get(id)?.log_end)).max();
         let best =
-            self.candidates().filter(|(id, heard)| self.group.in_sync.contains(id) && Some(heard.log) == longest);
-        best.max_by_key(rank).filter(|_| all_rest).map(|(id, _)| id)
+            self.candidates().filter(|(id, heartbeat)| self.group.in_sync.contains(id) && Some(heartbeat.log_end) == longest);
+        best.max_by_key(rank).filter(|_| all_stopped_writing).map(|(id, _)| id)
     }
 
     fn best_unclean(&self) -> Option<i64> {
-        self.candidates().max_by_key(rank).filter(|_| self.at.elects_unclean).map(|(id, _)| id)
+        self.candidates().max_by_key(rank).filter(|_| self.context.elects_unclean).map(|(id, _)| id)
     }
 
     fn elect(&mut self, id: i64, why: &str) {
-        let heard = self.watch.heard.get(&id);
-        let life = heard.and_then(Heartbeat::life);
-        let lease_millis = heard.map_or(LEASE_MILLIS_MAX, |heard| heard.timeout_millis.min(LEASE_MILLIS_MAX));
+        let heartbeat = self.liveness.heartbeats.get(&id);
+        let incarnation = heartbeat.and_then(Heartbeat::incarnation);
+        let lease_millis = heartbeat.map_or(LEASE_MILLIS_MAX, |heartbeat| heartbeat.timeout_millis.min(LEASE_MILLIS_MAX));
         let was_in_sync = self.group.in_sync.contains(&id);
         if !was_in_sync && !self.group.in_sync.is_empty() {
             tracing::warn!(broker = self.group.name, id, "the new master was not in sync: messages may be lost");
         }
         self.group.master_epoch = self.next_epoch();
-        self.group.master = Some(Master { id, life, lease_millis });
+        self.group.master = Some(Master { id, life: incarnation, lease_millis });
         // A master of ours shrinks the set by itself, when its own copy is safe.
-        self.group.set_in_sync(if was_in_sync && life.is_some() { self.group.in_sync.clone() } else { vec![id] });
-        self.end_tenure();
-        if !self.watch.heard.contains_key(&id) {
+        self.group.set_in_sync(if was_in_sync && incarnation.is_some() { self.group.in_sync.clone() } else { vec![id] });
+        self.reset_master_state();
+        if !self.liveness.heartbeats.contains_key(&id) {
             // Its first heartbeat may be on its way.
-            self.watch.tenure.leased_until = Some(self.at.now.plus(lease_millis));
+            self.liveness.master_state.leased_until = Some(self.context.now.plus(lease_millis));
         }
-        self.watch.elections.new_master += 1;
+        self.liveness.elections.new_master += 1;
         let (address, epoch) = (self.group.master_address(), self.group.master_epoch);
         tracing::info!(broker = self.group.name, id, address, epoch, why, "master elected");
     }
 
     /// Above all that any replica has used, also before it had this Controller.
     fn next_epoch(&self) -> i32 {
-        let heard = self.group.ids().filter_map(|id| self.watch.heard.get(&id));
-        let used = heard.map(|heard| heard.report.as_ref().map_or(heard.log.0, |report| report.spent_epoch)).max();
+        let heartbeat = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
+        let used = heartbeat.map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch)).max();
         match used.filter(|used| *used > self.group.master_epoch) {
             Some(used) => used.saturating_add(EPOCHS_SKIPPED),
             None => self.group.master_epoch.saturating_add(1),
         }
     }
 
-    fn end_tenure(&mut self) {
-        self.watch.tenure = Tenure { changed_in: self.watch.tenure.changed_in, ..Tenure::default() };
+    fn reset_master_state(&mut self) {
+        self.liveness.master_state = MasterState { last_change_index: self.liveness.master_state.last_change_index, ..MasterState::default() };
     }
 }
 
 /// The greatest is elected.
-fn rank((id, heard): &(i64, &Heartbeat)) -> impl Ord + use<> {
-    (heard.log, Reverse(heard.priority), Reverse(*id))
+fn rank((id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
+    (heartbeat.log_end, Reverse(heartbeat.priority), Reverse(*id))
 }

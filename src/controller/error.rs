@@ -15,7 +15,7 @@ use crate::protocol::json::JsonError;
 pub enum OpenError {
     /// Its folder cannot be made, read or locked.
     #[error("{}: {source}; give each Controller a controllerStorePath that it may write", path.display())]
-    Folder {
+    Directory {
         /// The folder.
         path: PathBuf,
         /// What the operating system says.
@@ -23,7 +23,7 @@ pub enum OpenError {
     },
     /// Its file is not what it wrote.
     #[error("{} is damaged ({reason}): delete it, and the Controller copies what the others of its group have", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong.
@@ -39,7 +39,7 @@ pub enum OpenError {
     },
     /// The group was founded with other members.
     #[error("{} is of a group of {members}: controllerDLegerPeers may give them other addresses, but not name other members", path.display())]
-    OtherMembers {
+    MembershipMismatch {
         /// The file.
         path: PathBuf,
         /// Those of the file.
@@ -63,7 +63,7 @@ pub(super) enum Error {
     #[error(
         "the change holds only until the Controller's process ends, because configStorePath cannot be written: {0}"
     )]
-    NotKept(String),
+    NotPersisted(String),
     #[error("too many requests wait for this Controller, or it is stopping")]
     Busy,
     #[error("this Controller does not lead, ask {0}")]
@@ -79,13 +79,13 @@ pub(super) enum Error {
     #[error("id {0} cannot be had, ask for the next free one")]
     IdTaken(i64),
     #[error("the Controller knows too many replicas: remove those that are gone with mqadmin cleanBrokerMetadata")]
-    Full,
+    TooManyReplicas,
     #[error("replica {0} is not the master")]
     NotMaster(i64),
     #[error("the master epoch is {0} now")]
-    FencedMaster(i32),
+    FencedMasterEpoch(i32),
     #[error("the epoch of the SyncStateSet is {0} now")]
-    FencedSet(i32),
+    FencedSyncStateSet(i32),
     #[error("replica {0} is not known")]
     UnknownReplica(i64),
     #[error("replica {0} sends no heartbeats")]
@@ -102,20 +102,20 @@ pub(super) enum Error {
 
 impl Error {
     /// With Java's code.
-    pub(super) fn answer(&self) -> Command {
+    pub(super) fn to_response(&self) -> Command {
         let code = match self {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,
-            Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotKept(_) => response::SYSTEM_ERROR,
-            Error::Invalid(_) | Error::Full => response::CONTROLLER_INVALID_REQUEST,
+            Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotPersisted(_) => response::SYSTEM_ERROR,
+            Error::Invalid(_) | Error::TooManyReplicas => response::CONTROLLER_INVALID_REQUEST,
             Error::Busy => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
             Error::UnknownGroup(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
             Error::Unregistered(_) => response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
             Error::IdTaken(_) => response::CONTROLLER_BROKER_ID_INVALID,
             Error::NotMaster(_) => response::CONTROLLER_INVALID_MASTER,
-            Error::FencedMaster(_) => response::CONTROLLER_FENCED_MASTER_EPOCH,
-            Error::FencedSet(_) => response::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH,
+            Error::FencedMasterEpoch(_) => response::CONTROLLER_FENCED_MASTER_EPOCH,
+            Error::FencedSyncStateSet(_) => response::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH,
             Error::UnknownReplica(_) => response::CONTROLLER_INVALID_REPLICAS,
             Error::NotAlive(_) => response::CONTROLLER_BROKER_NOT_ALIVE,
             Error::NotAltered(_) => response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::error::OpenError;
 use super::java_log;
-use super::log::first_hard_state;
+use super::log::initial_hard_state;
 use crate::config;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::raft::Term;
@@ -22,36 +22,36 @@ use crate::raft::HardState;
 const TERMS_SKIPPED: i32 = 1_000;
 
 /// A folder that is this Controller's.
-pub(super) struct Folder {
+pub(super) struct LockedDir {
     pub(super) lock: Arc<dyn LockGuard>,
     /// Of its file, unless it is new.
     pub(super) content: Option<Vec<u8>>,
 }
 
-pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Folder, OpenError> {
+pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<LockedDir, OpenError> {
     let file = config.file();
-    let folder = file.parent().unwrap_or(&file);
-    let failed = |source| OpenError::Folder { path: folder.to_owned(), source };
-    disk.create_dir(folder).and_then(|()| disk.sync_dir(&config.store)).map_err(failed)?;
-    let lock = disk.lock_folder(folder).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => failed(io::Error::other("a Controller of the same id runs there")),
-        _ => failed(error),
+    let dir = file.parent().unwrap_or(&file);
+    let dir_error = |source| OpenError::Directory { path: dir.to_owned(), source };
+    disk.create_dir(dir).and_then(|()| disk.sync_dir(&config.store)).map_err(dir_error)?;
+    let lock = disk.lock_dir(dir).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => dir_error(io::Error::other("a Controller of the same id runs there")),
+        _ => dir_error(error),
     })?;
-    let mut content = read(disk, &file).map_err(failed)?;
-    let (javas, imported) =
-        (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), folder.join("imported"));
-    if disk.exists(&javas) && !disk.exists(&imported) {
+    let mut content = read(disk, &file).map_err(dir_error)?;
+    let (java_log_dir, imported) =
+        (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), dir.join("imported"));
+    if disk.exists(&java_log_dir) && !disk.exists(&imported) {
         if content.is_none() {
             let snapshot =
-                java_log::replay(disk, &javas).map_err(|source| OpenError::JavaLog { path: javas.clone(), source })?;
-            let hard =
-                HardState { term: Term(snapshot.at.epoch.0.saturating_add(TERMS_SKIPPED)), ..first_hard_state(config) };
-            disk.replace(&file, content.insert(snapshot.to_file(&hard)), None).map_err(failed)?;
-            tracing::info!(from = %javas.display(), entries = %snapshot.at.end, "the log of Java's Controller is taken over");
+                java_log::replay(disk, &java_log_dir).map_err(|source| OpenError::JavaLog { path: java_log_dir.clone(), source })?;
+            let hard_state =
+                HardState { term: Term(snapshot.position.epoch.0.saturating_add(TERMS_SKIPPED)), ..initial_hard_state(config) };
+            disk.replace(&file, content.insert(snapshot.to_file(&hard_state)), None).map_err(dir_error)?;
+            tracing::info!(from = %java_log_dir.display(), entries = %snapshot.position.end, "the log of Java's Controller is taken over");
         }
-        disk.replace(&imported, &[], None).map_err(failed)?;
+        disk.replace(&imported, &[], None).map_err(dir_error)?;
     }
-    Ok(Folder { lock: lock.into(), content })
+    Ok(LockedDir { lock: lock.into(), content })
 }
 
 /// None if there is no such file.
@@ -63,9 +63,9 @@ pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> 
 }
 
 /// Puts changed keys into `configStorePath`; its other lines stay.
-pub(super) fn keep_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
+pub(super) fn persist_config_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
     let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
     let before = read(disk, file)?.unwrap_or_default();
-    file.parent().map_or(Ok(()), |folder| disk.create_dir(folder))?;
+    file.parent().map_or(Ok(()), |dir| disk.create_dir(dir))?;
     disk.replace(file, config::rewrite(&config::text_of_properties(&before), file, changes).as_bytes(), None)
 }

@@ -83,33 +83,33 @@ impl Group {
     }
 
     /// The SyncStateSet stays: it says who may follow.
-    pub(super) fn lose_master(&mut self) {
+    pub(super) fn clear_master(&mut self) {
         self.master = None;
         self.master_epoch = self.master_epoch.saturating_add(1);
     }
 
     /// A success with the SyncStateSet as its body.
-    pub(super) fn set_answer(&self) -> Command {
+    pub(super) fn sync_state_set_response(&self) -> Command {
         let set = SyncStateSet { sync_state_set: self.in_sync.clone(), sync_state_set_epoch: self.in_sync_epoch };
         Command { body: to_java(&set).into(), ..Command::default() }
     }
 
     /// The same with the master in its header.
-    pub(super) fn master_answer(&self) -> Command {
-        let mut answer = self.set_answer();
+    pub(super) fn master_response(&self) -> Command {
+        let mut response = self.sync_state_set_response();
         let info = MasterInfo {
             master_id: self.master_id().map(BrokerId),
             master_address: self.master_address(),
             master_epoch: Some(self.master_epoch),
             sync_state_set_epoch: Some(self.in_sync_epoch),
         };
-        info.encode(&mut answer.ext);
-        answer
+        info.encode(&mut response.ext);
+        response
     }
 }
 
 /// A text of a request that is to be kept.
-pub(super) fn kept(field: &str, text: &str) -> Result<String, Error> {
+pub(super) fn validated_text(field: &str, text: &str) -> Result<String, Error> {
     match (1..=TEXT_BYTES_MAX).contains(&text.len()) {
         true => Ok(text.to_owned()),
         false => Err(Error::Invalid(format!("{field} has {} bytes, not 1 to {TEXT_BYTES_MAX}", text.len()))),

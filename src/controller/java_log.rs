@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
 use super::snapshot::Snapshot;
 use crate::env::{Disk, OpenMode};
-use crate::protocol::dledger_entry::{Found, Mark, find_any};
+use crate::protocol::dledger_entry::{ParsedEntry, EntryId, parse_any};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
@@ -41,31 +41,31 @@ struct Event {
 }
 
 /// What the files in `data` come to.
-pub(super) fn replay(disk: &dyn Disk, data: &Path) -> io::Result<Snapshot> {
-    let mut files = disk.list(data)?;
+pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
+    let mut files = disk.list(data_dir)?;
     files.sort_by(|one, other| one.name.cmp(&other.name));
-    let (mut groups, mut last) = (Groups::new(), Mark { term: 0, index: -1 });
+    let (mut groups, mut last) = (Groups::new(), EntryId { term: 0, index: -1 });
     let mut buffer = vec![0; ENTRY_BYTES_MAX];
-    for listed in files {
-        let Ok(start) = listed.name.parse::<i64>() else { continue };
-        let (file, mut at) = (disk.open(&data.join(&listed.name), OpenMode::Existing)?, 0);
+    for dir_entry in files {
+        let Ok(start) = dir_entry.name.parse::<i64>() else { continue };
+        let (file, mut file_offset) = (disk.open(&data_dir.join(&dir_entry.name), OpenMode::Existing)?, 0);
         loop {
-            let room = usize::try_from(listed.len - at).map_err(io::Error::other)?;
+            let remaining = usize::try_from(dir_entry.len - file_offset).map_err(io::Error::other)?;
             let (bytes, position) =
-                (&mut buffer[..room.min(ENTRY_BYTES_MAX)], PhysicalOffset(start.saturating_add_unsigned(at)));
-            file.read_exact_at(at, bytes)?;
-            let entry = match find_any(bytes, position, room, Some(last)) {
-                Found::Entry(entry) => entry,
-                Found::Blank | Found::Nothing => break,
-                Found::Incomplete { needed } => {
+                (&mut buffer[..remaining.min(ENTRY_BYTES_MAX)], PhysicalOffset(start.saturating_add_unsigned(file_offset)));
+            file.read_exact_at(file_offset, bytes)?;
+            let entry = match parse_any(bytes, position, remaining, Some(last)) {
+                ParsedEntry::Entry(entry) => entry,
+                ParsedEntry::Blank | ParsedEntry::Unwritten => break,
+                ParsedEntry::Incomplete { needed } => {
                     return Err(io::Error::other(format!("at {position}: an entry of {needed} bytes")));
                 }
-                Found::Damaged(damage) => return Err(io::Error::other(format!("at {position}: {damage}"))),
+                ParsedEntry::Corrupt(damage) => return Err(io::Error::other(format!("at {position}: {damage}"))),
             };
             if let Some((kind, json)) = entry.body.split_first_chunk() {
                 apply(&mut groups, u16::from_be_bytes(*kind), from_java(json).map_err(io::Error::other)?);
             }
-            (last, at) = (entry.mark, at + entry.size() as u64);
+            (last, file_offset) = (entry.id, file_offset + entry.size() as u64);
         }
     }
     let term = Term(i32::try_from(last.term).map_err(io::Error::other)?);
@@ -101,7 +101,7 @@ fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
             group.set_in_sync(event.new_sync_state_set);
         }
         ELECT_MASTER => {
-            group.lose_master();
+            group.clear_master();
             if let Some(id) = event.new_master_broker_id {
                 group.master = Some(Master { id, life: None, lease_millis: LEASE_MILLIS_MAX });
                 group.set_in_sync(vec![id]);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::error::Error;
-use super::groups::{Groups, REPLICAS_MAX, kept};
+use super::groups::{Groups, REPLICAS_MAX, validated_text};
 use super::machine::ProbeId;
-use super::status::Elections;
+use super::status::ElectionCounts;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
@@ -19,24 +19,24 @@ const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
 
 /// The connection on which a replica or another Controller spoke last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Contact {
+pub(super) enum ConnectionState {
     Open(u64),
     /// That says nothing of its process yet.
     Closed,
-    Probed(ProbeId),
+    Probing(ProbeId),
     /// Its port refuses too: the process has ended.
-    Ended,
+    ProcessEnded,
 }
 
 /// The last heartbeat of a replica.
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
-    pub(super) at: Moment,
+    pub(super) received_at: Moment,
     pub(super) timeout_millis: i64,
     pub(super) address: String,
-    pub(super) contact: Contact,
+    pub(super) connection_state: ConnectionState,
     /// Epoch and end of its log.
-    pub(super) log: (i32, PhysicalOffset),
+    pub(super) log_end: (i32, PhysicalOffset),
     /// The smaller is preferred.
     pub(super) priority: i32,
     /// None of a Java broker.
@@ -44,64 +44,64 @@ pub(super) struct Heartbeat {
 }
 
 impl Heartbeat {
-    pub(super) fn silent_at(&self) -> Moment {
-        self.at.plus(self.timeout_millis)
+    pub(super) fn expires_at(&self) -> Moment {
+        self.received_at.plus(self.timeout_millis)
     }
 
-    pub(super) fn life(&self) -> Option<i64> {
+    pub(super) fn incarnation(&self) -> Option<i64> {
         self.report.as_ref().map(|report| report.life)
     }
 
     /// False of a Java broker.
-    pub(super) fn says(&self, what: impl FnOnce(&ReplicaReport) -> bool) -> bool {
-        self.report.as_ref().is_some_and(what)
+    pub(super) fn reports(&self, predicate: impl FnOnce(&ReplicaReport) -> bool) -> bool {
+        self.report.as_ref().is_some_and(predicate)
     }
 }
 
 /// What is kept in memory of one broker name.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct GroupLiveness {
     /// By id.
-    pub(super) heard: BTreeMap<i64, Heartbeat>,
-    pub(super) elections: Elections,
-    pub(super) tenure: Tenure,
+    pub(super) heartbeats: BTreeMap<i64, Heartbeat>,
+    pub(super) elections: ElectionCounts,
+    pub(super) master_state: MasterState,
 }
 
 /// What a leader keeps of a name during its term.
 #[derive(Debug, Default)]
-pub(super) struct Tenure {
+pub(super) struct MasterState {
     /// The end of the last lease that it has granted.
     pub(super) leased_until: Option<Moment>,
     /// An operator waits for the master to make way.
-    pub(super) is_asked_to_go: bool,
+    pub(super) is_handover_requested: bool,
     /// The master is told to, and gets no lease.
-    pub(super) hands_over: bool,
+    pub(super) is_handing_over: bool,
     /// When the slaves of a master that was killed were asked for heartbeats.
-    pub(super) called_at: Option<Moment>,
+    pub(super) heartbeats_requested_at: Option<Moment>,
     /// Since when the first election waits for more replicas.
-    pub(super) gathers_since: Option<Moment>,
+    pub(super) first_election_since: Option<Moment>,
     /// The entry with the last change of the group.
-    pub(super) changed_in: PhysicalOffset,
+    pub(super) last_change_index: PhysicalOffset,
 }
 
-impl Watch {
+impl GroupLiveness {
     /// The last heartbeat of a replica that is alive.
-    pub(super) fn alive(&self, id: i64, now: Moment) -> Option<&Heartbeat> {
-        let heard = self.heard.get(&id)?;
-        (now < heard.silent_at() && heard.contact != Contact::Ended && !heard.says(|report| report.stopping))
-            .then_some(heard)
+    pub(super) fn live_heartbeat(&self, id: i64, now: Moment) -> Option<&Heartbeat> {
+        let heartbeat = self.heartbeats.get(&id)?;
+        (now < heartbeat.expires_at() && heartbeat.connection_state != ConnectionState::ProcessEnded && !heartbeat.reports(|report| report.stopping))
+            .then_some(heartbeat)
     }
 }
 
 /// Of all names.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    pub(super) watches: BTreeMap<String, Watch>,
+    pub(super) groups: BTreeMap<String, GroupLiveness>,
 }
 
 impl Liveness {
     pub(super) fn is_alive(&self, name: &str, id: i64, now: Moment) -> bool {
-        self.watches.get(name).is_some_and(|watch| watch.alive(id, now).is_some())
+        self.groups.get(name).is_some_and(|liveness| liveness.live_heartbeat(id, now).is_some())
     }
 
     /// Keeps a heartbeat (904); returns its broker name.
@@ -114,39 +114,39 @@ impl Liveness {
     ) -> Result<String, Error> {
         let header = BrokerHeartbeatRequest::decode(&command.ext)?;
         let id = header.broker_id.ok_or_else(|| Error::Invalid("a heartbeat without brokerId".to_owned()))?.0;
-        let name = kept("brokerName", header.broker_name)?;
+        let name = validated_text("brokerName", header.broker_name)?;
         let heartbeat = Heartbeat {
-            at: now,
+            received_at: now,
             timeout_millis: header.heartbeat_timeout_millis.unwrap_or(default_timeout).clamp(1, TIMEOUT_MILLIS_MAX),
-            address: kept("brokerAddr", header.broker_address)?,
-            contact: Contact::Open(connection),
-            log: (header.epoch.unwrap_or(0).max(0), header.max_offset.unwrap_or_default()),
+            address: validated_text("brokerAddr", header.broker_address)?,
+            connection_state: ConnectionState::Open(connection),
+            log_end: (header.epoch.unwrap_or(0).max(0), header.max_offset.unwrap_or_default()),
             priority: header.election_priority.unwrap_or(i32::MAX),
             report: ReplicaReport::decode(&command.ext).ok(),
         };
-        if self.watches.len() >= NAMES_MAX && !self.watches.contains_key(&name) {
-            return Err(Error::Full);
+        if self.groups.len() >= NAMES_MAX && !self.groups.contains_key(&name) {
+            return Err(Error::TooManyReplicas);
         }
-        let heard = &mut self.watches.entry(name.clone()).or_default().heard;
-        if heard.len() >= REPLICAS_MAX && !heard.contains_key(&id) {
-            return Err(Error::Full);
+        let heartbeats = &mut self.groups.entry(name.clone()).or_default().heartbeats;
+        if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
+            return Err(Error::TooManyReplicas);
         }
         // Within one life these only grow.
-        let age = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
-        let overtook =
-            |before: &Heartbeat| before.says(|old| heartbeat.says(|new| old.life == new.life && age(old) > age(new)));
-        if !heard.get(&id).is_some_and(overtook) {
-            heard.insert(id, heartbeat);
+        let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
+        let is_newer =
+            |before: &Heartbeat| before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)));
+        if !heartbeats.get(&id).is_some_and(is_newer) {
+            heartbeats.insert(id, heartbeat);
         }
         Ok(name)
     }
 
     /// Whoever had one contact has the other now; returns their names.
-    pub(super) fn change(&mut self, from: Contact, to: Contact) -> Vec<String> {
+    pub(super) fn change_connection_state(&mut self, from: ConnectionState, to: ConnectionState) -> Vec<String> {
         let mut names = Vec::new();
-        for (name, watch) in &mut self.watches {
-            for heard in watch.heard.values_mut().filter(|heard| heard.contact == from) {
-                heard.contact = to;
+        for (name, liveness) in &mut self.groups {
+            for heartbeat in liveness.heartbeats.values_mut().filter(|heartbeat| heartbeat.connection_state == from) {
+                heartbeat.connection_state = to;
                 names.push(name.clone());
             }
         }
@@ -155,22 +155,22 @@ impl Liveness {
 
     /// Its term as leader begins. Who had ended may have come back and spoken to other Controllers only, so it is probed again.
     pub(super) fn begin_term(&mut self) {
-        for watch in self.watches.values_mut() {
-            watch.tenure = Tenure::default();
-            for heard in watch.heard.values_mut().filter(|heard| !matches!(heard.contact, Contact::Open(_))) {
-                heard.contact = Contact::Closed;
+        for liveness in self.groups.values_mut() {
+            liveness.master_state = MasterState::default();
+            for heartbeat in liveness.heartbeats.values_mut().filter(|heartbeat| !matches!(heartbeat.connection_state, ConnectionState::Open(_))) {
+                heartbeat.connection_state = ConnectionState::Closed;
             }
         }
     }
 
     /// Forgets who is silent and in no group.
-    pub(super) fn forget_strangers(&mut self, now: Moment, groups: &Groups) {
-        self.watches.retain(|name, watch| {
+    pub(super) fn prune_unregistered(&mut self, now: Moment, groups: &Groups) {
+        self.groups.retain(|name, liveness| {
             let group = groups.get(name);
-            watch
-                .heard
-                .retain(|id, heard| now < heard.silent_at() || group.is_some_and(|group| group.replica(*id).is_some()));
-            group.is_some() || !watch.heard.is_empty()
+            liveness
+                .heartbeats
+                .retain(|id, heartbeat| now < heartbeat.expires_at() || group.is_some_and(|group| group.replica(*id).is_some()));
+            group.is_some() || !liveness.heartbeats.is_empty()
         });
     }
 }

@@ -32,4 +32,4 @@ mod status;
 pub use error::OpenError;
 pub use machine::{Input, Machine, Output, ProbeId};
 pub use service::{Handle, start};
-pub use status::{Appends, COMMIT_BOUNDS_MILLIS, Elections, GroupStatus, Status};
+pub use status::{AppendStats, COMMIT_BOUNDS_MILLIS, ElectionCounts, GroupStatus, Status};

@@ -49,8 +49,8 @@ impl PeerMessage {
     /// Only what another member of its group says to this one.
     pub(super) fn decode(command: &Command, config: &config::Controller) -> Result<PeerMessage, Error> {
         let header = PeerHeader::decode(&command.ext)?;
-        let is_meant = header.group == config.group && header.to == i64::from(config.me) && header.from != header.to;
-        let Some(peer) = config.peers.iter().find(|peer| is_meant && i64::from(peer.member) == header.from) else {
+        let is_for_me = header.group == config.group && header.to == i64::from(config.me) && header.from != header.to;
+        let Some(peer) = config.peers.iter().find(|peer| is_for_me && i64::from(peer.member) == header.from) else {
             let (me, group) = (config.id_of(config.me), &config.group);
             return Err(Error::Invalid(format!(
                 "this is {me} of {group}: give all Controllers the same group and peers"

@@ -1,8 +1,8 @@
 //! The requests that only the leader answers. Java: `ControllerRequestProcessor`, `ReplicasInfoManager`.
 
-use super::election::{Circumstances, Election};
+use super::election::{ElectionContext, Election};
 use super::error::Error;
-use super::groups::{Group, Groups, REPLICAS_MAX, Replica, kept};
+use super::groups::{Group, Groups, REPLICAS_MAX, Replica, validated_text};
 use super::liveness::Liveness;
 use crate::protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity, ReplicasInfo, SyncStateSet,
@@ -20,112 +20,112 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::json::{from_java, to_java};
 
 /// The ids of replicas; 0 is what clients call whichever of them is master.
-const IDS: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
+const REPLICA_IDS: std::ops::RangeInclusive<i64> = 1..=i32::MAX as i64;
 
 /// What a leader decides with. A request changes no group but that of its `brokerName`.
-pub(super) struct Leader<'a> {
+pub(super) struct LeaderHandler<'a> {
     pub(super) groups: &'a mut Groups,
     pub(super) liveness: &'a mut Liveness,
-    pub(super) at: Circumstances,
+    pub(super) context: ElectionContext,
     /// Whether an entry may become longer.
-    pub(super) has_room: bool,
+    pub(super) has_capacity: bool,
 }
 
-impl Leader<'_> {
+impl LeaderHandler<'_> {
     /// None when the request is to be put again later.
-    pub(super) fn answer(&mut self, command: &Command) -> Result<Option<Command>, Error> {
+    pub(super) fn handle(&mut self, command: &Command) -> Result<Option<Command>, Error> {
         let ext = &command.ext;
-        let answer = match command.code {
+        let response = match command.code {
             request::CONTROLLER_ELECT_MASTER => return self.elect(&ElectMasterRequest::decode(ext)?),
             request::BROKER_HEARTBEAT => {
-                self.lease(&BrokerHeartbeatRequest::decode(ext)?, &ReplicaReport::decode(ext)?)
+                self.renew_lease(&BrokerHeartbeatRequest::decode(ext)?, &ReplicaReport::decode(ext)?)
             }
             request::CONTROLLER_ALTER_SYNC_STATE_SET => {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
-                self.alter(&header, from_java(&command.body.to_bytes())?, AlterFence::decode(ext)?.fences)
+                self.alter_sync_state_set(&header, from_java(&command.body.to_bytes())?, AlterFence::decode(ext)?.fences)
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_id(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
-                self.apply(&ApplyBrokerIdRequest::decode(ext)?, AlterFence::decode(ext)?.fences)
+                self.apply_broker_id(&ApplyBrokerIdRequest::decode(ext)?, AlterFence::decode(ext)?.fences)
             }
             request::CONTROLLER_REGISTER_BROKER => self.register(&RegisterReplicaRequest::decode(ext)?),
             request::CONTROLLER_GET_REPLICA_INFO => {
                 let name = ReplicaInfoRequest::decode(ext)?.broker_name;
-                self.groups.get(name).map(Group::master_answer).ok_or_else(|| Error::UnknownGroup(name.to_owned()))
+                self.groups.get(name).map(Group::master_response).ok_or_else(|| Error::UnknownGroup(name.to_owned()))
             }
-            request::CONTROLLER_GET_SYNC_STATE_DATA => Ok(self.describe(from_java(&command.body.to_bytes())?)),
-            request::CLEAN_BROKER_DATA => self.clean(&CleanBrokerDataRequest::decode(ext)?),
+            request::CONTROLLER_GET_SYNC_STATE_DATA => Ok(self.sync_state_data(from_java(&command.body.to_bytes())?)),
+            request::CLEAN_BROKER_DATA => self.clean_broker_data(&CleanBrokerDataRequest::decode(ext)?),
             code => Err(Error::Unsupported(code)),
         };
-        answer.map(Some)
+        response.map(Some)
     }
 
     pub(super) fn election(&mut self, name: &str) -> Result<Election<'_>, Error> {
         let group = self.groups.get_mut(name).ok_or_else(|| Error::Unregistered(name.to_owned()))?;
-        Ok(Election { group, watch: self.liveness.watches.entry(name.to_owned()).or_default(), at: self.at })
+        Ok(Election { group, liveness: self.liveness.groups.entry(name.to_owned()).or_default(), context: self.context })
     }
 
-    fn lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
+    fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
         let mut election = self.election(header.broker_name)?;
         match header.broker_id.filter(|id| election.group.replica(id.0).is_some()) {
-            Some(id) => Ok(election.lease(id.0, report.life)),
+            Some(id) => Ok(election.lease_response(id.0, report.life)),
             None => Err(Error::Unregistered(header.broker_name.to_owned())),
         }
     }
 
     fn next_id(&self, name: &GroupName<'_>) -> Command {
         let last = self.groups.get(name.broker_name).map_or(0, |group| group.last_id);
-        let mut answer = Command::default();
-        name.encode(&mut answer.ext);
-        NextBrokerIdResponse { next_broker_id: BrokerId(last.saturating_add(1)) }.encode(&mut answer.ext);
-        answer
+        let mut response = Command::default();
+        name.encode(&mut response.ext);
+        NextBrokerIdResponse { next_broker_id: BrokerId(last.saturating_add(1)) }.encode(&mut response.ext);
+        response
     }
 
-    fn apply(&mut self, request: &ApplyBrokerIdRequest<'_>, is_ours: bool) -> Result<Command, Error> {
+    fn apply_broker_id(&mut self, request: &ApplyBrokerIdRequest<'_>, is_native: bool) -> Result<Command, Error> {
         let ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: BrokerId(id), check_code } = *request;
-        let mut answer = Command::default();
-        GroupName { cluster_name, broker_name }.encode(&mut answer.ext);
+        let mut response = Command::default();
+        GroupName { cluster_name, broker_name }.encode(&mut response.ext);
         let group = self.groups.get(broker_name);
         if let Some(holder) = group.and_then(|group| group.replica(id)) {
-            return if holder.check_code == check_code { Ok(answer) } else { Err(Error::IdTaken(id)) };
+            return if holder.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
         // Ours apply again for the ids that they have when the Controllers have lost their files.
-        let may_begin = id == *IDS.start() || is_ours || self.liveness.is_alive(broker_name, id, self.at.now);
-        if !IDS.contains(&id) || group.is_none() && !may_begin {
+        let may_create_group = id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
+        if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
             return Err(Error::IdTaken(id));
         }
-        if !self.has_room || group.is_some_and(|group| group.replicas.len() >= REPLICAS_MAX) {
-            return Err(Error::Full);
+        if !self.has_capacity || group.is_some_and(|group| group.replicas.len() >= REPLICAS_MAX) {
+            return Err(Error::TooManyReplicas);
         }
         let address = check_code.split(';').next().unwrap_or_default().to_owned();
-        let replica = Replica { id, address, check_code: kept("registerCheckCode", check_code)? };
-        let (name, cluster) = (kept("brokerName", broker_name)?, kept("clusterName", cluster_name)?);
+        let replica = Replica { id, address, check_code: validated_text("registerCheckCode", check_code)? };
+        let (name, cluster) = (validated_text("brokerName", broker_name)?, validated_text("clusterName", cluster_name)?);
         let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, ..Group::default() });
         group.add(replica);
-        Ok(answer)
+        Ok(response)
     }
 
     fn register(&mut self, request: &RegisterReplicaRequest<'_>) -> Result<Command, Error> {
         let RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address } = *request;
-        let Election { group, watch, at } = self.election(broker_name)?;
+        let Election { group, liveness, context } = self.election(broker_name)?;
         let replica = group.replicas.iter_mut().find(|replica| replica.id == broker_id.0);
         let replica = replica.ok_or_else(|| Error::Unregistered(broker_name.to_owned()))?;
-        replica.address = kept("brokerAddress", broker_address)?;
-        let has_master = group.master_id().is_some_and(|master| watch.alive(master, at.now).is_some());
-        let mut answer = if has_master { group.master_answer() } else { group.set_answer() };
-        GroupName { cluster_name, broker_name }.encode(&mut answer.ext);
-        Ok(answer)
+        replica.address = validated_text("brokerAddress", broker_address)?;
+        let has_master = group.master_id().is_some_and(|master| liveness.live_heartbeat(master, context.now).is_some());
+        let mut response = if has_master { group.master_response() } else { group.sync_state_set_response() };
+        GroupName { cluster_name, broker_name }.encode(&mut response.ext);
+        Ok(response)
     }
 
     /// With `fences` the set may stay the same, and members may stay in it that are away.
-    fn alter(
+    fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,
         set: SyncStateSet,
         fences: bool,
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
-        let Election { group, watch, at } = election.map_err(|_| Error::NotAltered("no such broker is known"))?;
+        let Election { group, liveness, context } = election.map_err(|_| Error::NotAltered("no such broker is known"))?;
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
         ids.sort();
         ids.dedup();
@@ -136,56 +136,56 @@ impl Leader<'_> {
             return Err(Error::NotMaster(master));
         }
         if request.master_epoch != group.master_epoch {
-            return Err(Error::FencedMaster(group.master_epoch));
+            return Err(Error::FencedMasterEpoch(group.master_epoch));
         }
         if set.sync_state_set_epoch != group.in_sync_epoch {
-            return Err(Error::FencedSet(group.in_sync_epoch));
+            return Err(Error::FencedSyncStateSet(group.in_sync_epoch));
         }
         for id in ids.iter().copied().filter(|id| !fences || !group.in_sync.contains(id)) {
             group.replica(id).ok_or(Error::UnknownReplica(id))?;
-            watch.alive(id, at.now).ok_or(Error::NotAlive(id))?;
+            liveness.live_heartbeat(id, context.now).ok_or(Error::NotAlive(id))?;
         }
         if !ids.contains(&master) {
             return Err(Error::NotAltered("the master must be in it"));
         }
         tracing::info!(broker = group.name, from = ?group.in_sync, to = ?ids, "SyncStateSet altered");
         group.set_in_sync(ids);
-        let mut answer = group.set_answer();
-        AlterSyncStateSetResponse { sync_state_set_epoch: group.in_sync_epoch }.encode(&mut answer.ext);
-        Ok(answer)
+        let mut response = group.sync_state_set_response();
+        AlterSyncStateSetResponse { sync_state_set_epoch: group.in_sync_epoch }.encode(&mut response.ext);
+        Ok(response)
     }
 
     fn elect(&mut self, request: &ElectMasterRequest<'_>) -> Result<Option<Command>, Error> {
         let mut election = self.election(request.broker_name)?;
         let (id, before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
         if let Some(id) = id {
-            election.volunteer(id);
+            election.elect_first_requester(id);
             if request.designate && election.group.master_id() != Some(id) && !election.designate(id)? {
                 return Ok(None);
             }
         }
         election.supervise();
-        let Election { group, watch, .. } = election;
+        let Election { group, liveness, .. } = election;
         let master = group.master_id().ok_or(if id.is_some() { Error::NotElected } else { Error::NoMaster })?;
-        let mut answer = group.master_answer();
+        let mut response = group.master_response();
         let mut body = ElectMasterBody { broker_member_group: None, sync_state_set: group.in_sync.clone() };
         if group.master_epoch == before {
-            watch.elections.same_master += 1;
-            answer.code = response::CONTROLLER_MASTER_STILL_EXIST;
-            answer.remark = Some(format!("replica {master} is master of {} and stays so", group.name));
+            liveness.elections.same_master += 1;
+            response.code = response::CONTROLLER_MASTER_STILL_EXIST;
+            response.remark = Some(format!("replica {master} is master of {} and stays so", group.name));
         } else {
             let broker_addrs = group.replicas.iter().map(|replica| (replica.id, replica.address.clone())).collect();
             let (broker_name, cluster) = (group.name.clone(), group.cluster.clone());
             body.broker_member_group = Some(BrokerMemberGroup { broker_addrs, broker_name, cluster });
         }
-        Ok(Some(Command { body: to_java(&body).into(), ..answer }))
+        Ok(Some(Command { body: to_java(&body).into(), ..response }))
     }
 
-    fn describe(&self, names: Vec<String>) -> Command {
+    fn sync_state_data(&self, names: Vec<String>) -> Command {
         let mut all = BrokerReplicasInfo::default();
         for group in names.iter().filter_map(|name| self.groups.get(name)) {
             let replicas = group.replicas.iter().map(|replica| ReplicaIdentity {
-                alive: self.liveness.is_alive(&group.name, replica.id, self.at.now),
+                alive: self.liveness.is_alive(&group.name, replica.id, self.context.now),
                 broker_address: replica.address.clone(),
                 broker_id: replica.id,
                 broker_name: group.name.clone(),
@@ -206,9 +206,9 @@ impl Leader<'_> {
     }
 
     /// Java forgets the whole group when living replicas may be cleaned, whichever are named; here the others stay.
-    fn clean(&mut self, request: &CleanBrokerDataRequest<'_>) -> Result<Command, Error> {
+    fn clean_broker_data(&mut self, request: &CleanBrokerDataRequest<'_>) -> Result<Command, Error> {
         let name = request.broker_name;
-        let Election { group, watch, at } =
+        let Election { group, liveness, context } =
             self.election(name).map_err(|_| Error::NotCleaned(format!("no broker {name} is known")))?;
         let ids: Vec<i64> = match request.broker_ids.map(str::trim).filter(|ids| !ids.is_empty()) {
             None => group.ids().collect(),
@@ -217,8 +217,8 @@ impl Leader<'_> {
                 ids.map_err(|_| Error::NotCleaned("name the replicas by their ids, such as 1;2".to_owned()))?
             }
         };
-        let lives = |id: &&i64| watch.alive(**id, at.now).is_some() || group.master_id() == Some(**id);
-        if let Some(id) = ids.iter().find(lives).filter(|_| !request.clean_living) {
+        let is_alive = |id: &&i64| liveness.live_heartbeat(**id, context.now).is_some() || group.master_id() == Some(**id);
+        if let Some(id) = ids.iter().find(is_alive).filter(|_| !request.clean_living) {
             return Err(Error::NotCleaned(format!("replica {id} of {name} is still alive; stop it first")));
         }
         tracing::info!(broker = name, ?ids, "replicas cleaned");
@@ -227,7 +227,7 @@ impl Leader<'_> {
             group.set_in_sync(group.in_sync.iter().copied().filter(|id| !ids.contains(id)).collect());
         }
         if group.master_id().is_some_and(|master| ids.contains(&master)) {
-            group.lose_master();
+            group.clear_master();
         }
         if group.replicas.is_empty() {
             self.groups.remove(name);

@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::calls::{self, Reached};
+use super::calls::{self, ReachableBrokers};
 use super::error::{Error, OpenError};
-use super::folder::{self, Folder};
+use super::folder::{self, LockedDir};
 use super::machine::{Input, Machine, Output};
 use super::status::Status;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::{Disk, Env, LockGuard, Share, TaskKind};
+use crate::env::{Disk, Env, LockGuard, PoolShare, TaskKind};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
@@ -28,11 +28,11 @@ const WAITING_MAX: usize = 16_384;
 /// Inputs of one turn.
 const BATCH_MAX: usize = 256;
 /// Requests that may wait for one other Controller; further ones are dropped, as Raft says everything again.
-const TOLD_MAX: usize = 32;
+const PEER_QUEUE_MAX: usize = 32;
 /// Changes of the configuration that may wait for the disk.
 const CHANGES_MAX: usize = 16;
 /// From a panic to the next start.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// A running Controller; serves any number of ports.
 #[derive(Clone)]
@@ -51,35 +51,35 @@ pub struct Handle {
 /// [`OpenError`].
 pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Transport>) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let (share, disk, its) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
-    let unread = |full| OpenError::Folder { path: config.store.clone(), source: io::Error::other(full) };
-    let Folder { lock, content } = share.run(move || folder::open(&*disk, &its)).await.map_err(unread)??;
+    let (share, disk, owned_config) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
+    let pool_error = |full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(full) };
+    let LockedDir { lock, content } = share.run(move || folder::open(&*disk, &owned_config)).await.map_err(pool_error)??;
     let machine =
         Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
     let handle = Handle { machine: Arc::new(Mutex::new(machine)), mailbox, has_failed: Arc::default(), env };
-    let (changes, unwritten) = mailbox::bounded(CHANGES_MAX);
-    let mut shell = Shell {
+    let (changes, pending_changes) = mailbox::bounded(CHANGES_MAX);
+    let mut task = ControllerTask {
         handle: handle.clone(),
         owner: Arc::clone(&owner),
         client,
         peers: BTreeMap::new(),
-        reached: Reached::default(),
+        reachable: ReachableBrokers::default(),
         share,
         file: config.file(),
         lock,
         is_saving: false,
         changes,
     };
-    shell.spawn(Box::pin(keep_changes(shell.share.clone(), Arc::clone(&handle.env.disk), unwritten)));
+    task.spawn(Box::pin(run_config_writer(task.share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
     for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
-        let (sender, waiting) = mailbox::bounded(TOLD_MAX);
-        shell.peers.insert(peer.address.clone(), sender);
-        shell.spawn(Box::pin(calls::keep_telling(shell.client.clone(), peer.address.clone(), waiting)));
+        let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
+        task.peers.insert(peer.address.clone(), sender);
+        task.spawn(Box::pin(calls::run_peer_sender(task.client.clone(), peer.address.clone(), receiver)));
     }
-    drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, shell.run(inputs)));
+    drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
     Ok(handle)
 }
 
@@ -114,8 +114,8 @@ impl Handle {
 impl Service for Handle {
     fn request(&self, Request { command, reply, connection }: Request) {
         match self.mailbox.try_reserve() {
-            Ok(place) => place.send(Input::Request { connection: connection.id().0, command, reply }),
-            Err(_) => reply.answer(Error::Busy.answer()),
+            Ok(permit) => permit.send(Input::Request { connection: connection.id().0, command, reply }),
+            Err(_) => reply.respond(Error::Busy.to_response()),
         }
     }
 
@@ -125,42 +125,42 @@ impl Service for Handle {
     }
 }
 
-struct Shell {
+struct ControllerTask {
     handle: Handle,
     owner: Arc<str>,
     client: Client,
     /// By address.
     peers: BTreeMap<String, Sender<Command>>,
-    reached: Reached,
-    share: Share,
+    reachable: ReachableBrokers,
+    share: PoolShare,
     file: PathBuf,
     lock: Arc<dyn LockGuard>,
     is_saving: bool,
     changes: Sender<(Vec<config::Change>, ReplySlot)>,
 }
 
-impl Shell {
-    async fn run(mut self, mut waiting: Receiver<Input<ReplySlot>>) {
+impl ControllerTask {
+    async fn run(mut self, mut receiver: Receiver<Input<ReplySlot>>) {
         let tasks = self.handle.env.tasks.clone();
         tokio::select! {
             biased;
             () = tasks.cancelled() => {}
-            () = self.serve(&mut waiting) => {}
+            () = self.serve(&mut receiver) => {}
         }
         let mut outputs = Vec::new();
-        self.handle.machine().abandon(&mut outputs);
-        outputs.into_iter().for_each(|output| self.carry_out(output));
+        self.handle.machine().reject_pending(&mut outputs);
+        outputs.into_iter().for_each(|output| self.execute(output));
     }
 
-    async fn serve(&mut self, waiting: &mut Receiver<Input<ReplySlot>>) {
+    async fn serve(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) {
         loop {
             let mut inputs = Vec::new();
-            while let Ok(pause) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
-                let _nothing_came = tokio::time::timeout(pause, waiting.recv_many(&mut inputs, BATCH_MAX)).await;
+            while let Ok(delay) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
+                let _timed_out = tokio::time::timeout(delay, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
             }
             tracing::error!("the Controller has panicked, and starts again from its file");
             self.handle.has_failed.store(true, Ordering::Relaxed);
-            while let Err(reason) = self.start_again(waiting).await {
+            while let Err(reason) = self.restart(receiver).await {
                 tracing::error!(reason, "the Controller cannot start again, and keeps trying");
             }
             self.handle.has_failed.store(false, Ordering::Relaxed);
@@ -170,21 +170,21 @@ impl Shell {
     /// Returns how long the next one can wait.
     fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
         self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
-        inputs.iter().for_each(|input| self.try_address(input));
+        inputs.iter().for_each(|input| self.check_reachability(input));
         let mut outputs = Vec::new();
         self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
-        outputs.into_iter().for_each(|output| self.carry_out(output));
+        outputs.into_iter().for_each(|output| self.execute(output));
         Duration::from_millis(self.handle.machine().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
     }
 
     /// To the others this is a restart of its process. The file is read when the last write of the old machine has ended.
-    async fn start_again(&mut self, waiting: &mut Receiver<Input<ReplySlot>>) -> Result<(), String> {
-        let mut pause = pin!(tokio::time::sleep(RESTART_PAUSE));
+    async fn restart(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) -> Result<(), String> {
+        let mut delay = pin!(tokio::time::sleep(RESTART_DELAY));
         loop {
             tokio::select! {
-                () = &mut pause, if !self.is_saving => break,
-                input = waiting.recv() => match input {
-                    Some(Input::Request { reply, .. }) => reply.answer(Error::NoLeader.answer()),
+                () = &mut delay, if !self.is_saving => break,
+                input = receiver.recv() => match input {
+                    Some(Input::Request { reply, .. }) => reply.respond(Error::NoLeader.to_response()),
                     Some(Input::Saved(_)) => self.is_saving = false,
                     _ => {}
                 },
@@ -197,28 +197,28 @@ impl Shell {
         self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
     }
 
-    fn try_address(&self, input: &Input<ReplySlot>) {
+    fn check_reachability(&self, input: &Input<ReplySlot>) {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
-            && self.handle.machine().knows(heartbeat.broker_name, heartbeat.broker_address)
-            && let Some(attempt) = self.reached.attempt(heartbeat.broker_address)
+            && self.handle.machine().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
+            && let Some(attempt) = self.reachable.check_once(heartbeat.broker_address)
         {
             self.spawn(Box::pin(attempt));
         }
     }
 
-    fn carry_out(&mut self, output: Output<ReplySlot>) {
+    fn execute(&mut self, output: Output<ReplySlot>) {
         match output {
-            Output::Answer { reply, command } => reply.answer(command),
-            Output::Tell { address, command } => {
+            Output::Respond { reply, command } => reply.respond(command),
+            Output::SendToPeer { address, command } => {
                 if let Some(peer) = self.peers.get(&address) {
                     let _full = peer.try_send(command);
                 }
             }
             Output::Notify { address, command } => {
-                self.spawn(Box::pin(calls::notify(self.client.clone(), address, command)))
+                self.spawn(Box::pin(calls::notify_broker(self.client.clone(), address, command)))
             }
-            Output::Probe { address, .. } if !self.peers.contains_key(&address) && !self.reached.has(&address) => {
+            Output::Probe { address, .. } if !self.peers.contains_key(&address) && !self.reachable.is_reachable(&address) => {
                 tracing::info!(
                     address,
                     "a broker that was never reached from here has hung up: it counts as alive until its timeout"
@@ -227,15 +227,15 @@ impl Shell {
             Output::Probe { address, probe } => {
                 let mailbox = self.handle.mailbox.clone();
                 self.spawn(Box::pin(async move {
-                    if calls::is_refused(&address).await {
-                        let _stopped = mailbox.send(Input::Refused { probe }).await;
+                    if calls::is_connection_refused(&address).await {
+                        let _stopped = mailbox.send(Input::ProbeRefused { probe }).await;
                     }
                 }));
             }
             Output::Save { content } => self.save(content),
             Output::Reconfigured { reply, changes } => match self.changes.try_reserve() {
-                Ok(place) => place.send((changes, reply)),
-                Err(_) => reply.answer(Error::NotKept("earlier changes still wait for the disk".to_owned()).answer()),
+                Ok(permit) => permit.send((changes, reply)),
+                Err(_) => reply.respond(Error::NotPersisted("earlier changes still wait for the disk".to_owned()).to_response()),
             },
         }
     }
@@ -268,17 +268,17 @@ impl Shell {
 }
 
 /// One after the other, so that the last change of a key stays.
-async fn keep_changes(share: Share, disk: Arc<dyn Disk>, mut waiting: Receiver<(Vec<config::Change>, ReplySlot)>) {
+async fn run_config_writer(share: PoolShare, disk: Arc<dyn Disk>, mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>) {
     // Who repeats a command that was not kept changes nothing any more, and still wants it written.
     let mut unwritten: Vec<config::Change> = Vec::new();
-    while let Some((changes, reply)) = waiting.recv().await {
+    while let Some((changes, reply)) = receiver.recv().await {
         unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));
         unwritten.extend(changes);
         let (disk, changes) = (Arc::clone(&disk), unwritten.clone());
-        let kept = share.run(move || folder::keep_changes(&*disk, &changes)).await.map_err(io::Error::other).flatten();
-        if kept.is_ok() {
+        let result = share.run(move || folder::persist_config_changes(&*disk, &changes)).await.map_err(io::Error::other).flatten();
+        if result.is_ok() {
             unwritten.clear();
         }
-        reply.answer(kept.map_or_else(|error| Error::NotKept(error.to_string()).answer(), |()| Command::default()));
+        reply.respond(result.map_or_else(|error| Error::NotPersisted(error.to_string()).to_response(), |()| Command::default()));
     }
 }

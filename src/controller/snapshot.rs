@@ -19,14 +19,14 @@ use crate::raft::HardState;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
     /// An entry counts as one byte of the log, so its index is where the log ends.
-    pub(super) at: LogEnd,
+    pub(super) position: LogEnd,
     pub(super) bytes: Bytes,
 }
 
 impl Snapshot {
-    pub(super) fn new(at: LogEnd, groups: &Groups) -> Snapshot {
+    pub(super) fn new(position: LogEnd, groups: &Groups) -> Snapshot {
         let groups: Vec<&Group> = groups.values().collect();
-        Snapshot { at, bytes: to_java(&(at.epoch.0, at.end.0, groups)).into() }
+        Snapshot { position, bytes: to_java(&(position.epoch.0, position.end.0, groups)).into() }
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<(Snapshot, Groups), String> {
@@ -34,25 +34,25 @@ impl Snapshot {
         if term < 0 || !(0..i64::MAX / 2).contains(&index) {
             return Err(format!("no log has an entry {index} of term {term}"));
         }
-        let at = LogEnd { epoch: Term(term), end: PhysicalOffset(index) };
+        let position = LogEnd { epoch: Term(term), end: PhysicalOffset(index) };
         let groups = groups.into_iter().map(|group| (group.name.clone(), group)).collect();
-        Ok((Snapshot { at, bytes: Bytes::copy_from_slice(bytes) }, groups))
+        Ok((Snapshot { position, bytes: Bytes::copy_from_slice(bytes) }, groups))
     }
 
-    pub(super) fn to_file(&self, hard: &HardState) -> Vec<u8> {
-        let head = format!("{}\n{}\n", hard.to_file(), crc32fast::hash(&self.bytes));
-        [head.as_bytes(), &self.bytes].concat()
+    pub(super) fn to_file(&self, hard_state: &HardState) -> Vec<u8> {
+        let header = format!("{}\n{}\n", hard_state.to_file(), crc32fast::hash(&self.bytes));
+        [header.as_bytes(), &self.bytes].concat()
     }
 
     pub(super) fn from_file(content: &[u8]) -> Result<(HardState, Snapshot, Groups), String> {
         let text = std::str::from_utf8(content).map_err(|_| "not a text")?;
-        let (hard, rest) = text.split_once("\n\n").ok_or("cut short")?;
+        let (hard_state, rest) = text.split_once("\n\n").ok_or("cut short")?;
         let (crc, entry) = rest.split_once('\n').ok_or("cut short")?;
         if crc.parse() != Ok(crc32fast::hash(entry.as_bytes())) {
             return Err("the CRC does not match".to_owned());
         }
-        let hard = HardState::from_file(hard).map_err(|error| error.to_string())?;
+        let hard_state = HardState::from_file(hard_state).map_err(|error| error.to_string())?;
         let (snapshot, groups) = Snapshot::decode(entry.as_bytes())?;
-        Ok((hard, snapshot, groups))
+        Ok((hard_state, snapshot, groups))
     }
 }

@@ -11,13 +11,13 @@ pub struct Status {
     /// Its part among the Controllers.
     pub raft: RaftStatus,
     /// It began without a file and has not copied its leader's yet; until then its vote counts only with everybody's.
-    pub catches_up: bool,
+    pub is_catching_up: bool,
     /// Why it cannot write its file.
-    pub disk_trouble: Option<String>,
+    pub disk_error: Option<String>,
     /// Length of that file.
     pub file_bytes: usize,
     /// The entries that it has made.
-    pub appends: Appends,
+    pub appends: AppendStats,
     /// The broker names, as of its newest entry.
     pub groups: Vec<GroupStatus>,
 }
@@ -40,12 +40,12 @@ pub struct GroupStatus {
     /// The replicas whose heartbeats reach this Controller.
     pub alive: Vec<i64>,
     /// Those that this Controller has held.
-    pub elections: Elections,
+    pub elections: ElectionCounts,
 }
 
 /// Elections by their result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Elections {
+pub struct ElectionCounts {
     /// Somebody was elected.
     pub new_master: u64,
     /// The master was alive.
@@ -56,19 +56,19 @@ pub struct Elections {
 
 /// Entries by what became of them.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Appends {
+pub struct AppendStats {
     /// Committed ones by [`COMMIT_BOUNDS_MILLIS`], and those that took longer.
     pub committed: [u64; COMMIT_BOUNDS_MILLIS.len() + 1],
     /// Their times together.
-    pub millis: u64,
+    pub total_millis: u64,
     /// Those that were not committed when it stepped down.
     pub abandoned: u64,
 }
 
-impl Appends {
+impl AppendStats {
     pub(super) fn committed(&mut self, millis: i64) {
         let millis = millis.unsigned_abs();
         self.committed[COMMIT_BOUNDS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
-        self.millis += millis;
+        self.total_millis += millis;
     }
 }

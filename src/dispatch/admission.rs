@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! a lane's own limit         what one broker may have in flight, by kind of request
-//! its share of the process   brokers whose disks hang leave room for others (`Transport::share_out`)
+//! its share of the process   brokers whose disks hang leave room for others (`Transport::set_lane_count`)
 //! the peer's own requests    likewise within a lane, so that one client leaves room for others
 //! ```
 
@@ -14,13 +14,13 @@ use crate::env::Clock;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::requests::{Lane, Port};
-use crate::remoting::{Connection, Gate, Left, Request, Service, Ticket};
+use crate::remoting::{Connection, Gate, RequestOutcome, Request, Service, Ticket};
 
 use super::latency::{Latencies, Rpc};
 
 /// How many times what it leaves to others a peer may have in a lane. Pulls are held for many seconds, and those of a peer that does not read
 /// its answers for longer. A single producer may use nearly all there is, for it waits for the disk only.
-fn greed(lane: Lane) -> usize {
+fn peer_share_factor(lane: Lane) -> usize {
     match lane {
         Lane::Fetch => 1,
         Lane::Send | Lane::Control => 32,
@@ -39,10 +39,10 @@ pub struct LaneLimits {
 impl LaneLimits {
     /// Whether a peer with `own` requests has more than `times` what is left: several greedy ones share what there is, and there is
     /// always room for one more.
-    fn is_less_than(self, own: usize, bytes: usize, times: usize) -> bool {
-        own > 1
-            && (own > self.requests.saturating_mul(times)
-                || own.saturating_mul(bytes) > self.bytes.saturating_mul(times))
+    fn is_exceeded_by_peer(self, peer_requests: usize, bytes: usize, factor: usize) -> bool {
+        peer_requests > 1
+            && (peer_requests > self.requests.saturating_mul(factor)
+                || peer_requests.saturating_mul(bytes) > self.bytes.saturating_mul(factor))
     }
 }
 
@@ -69,7 +69,7 @@ impl Default for AdmissionLimits {
 }
 
 #[derive(Debug)]
-struct LaneUse {
+struct LaneUsage {
     limits: LaneLimits,
     requests: AtomicUsize,
     bytes: AtomicUsize,
@@ -83,7 +83,7 @@ type Observer = Box<dyn Fn(Rpc, Duration) + Send + Sync>;
 pub struct Admission {
     /// Whose table says which lane a request takes.
     port: Port,
-    lanes: [LaneUse; Lane::ALL.len()],
+    lanes: [LaneUsage; Lane::ALL.len()],
     latencies: Latencies,
     observer: Option<Observer>,
     clock: Arc<dyn Clock>,
@@ -93,18 +93,18 @@ impl Admission {
     /// Nothing in flight.
     #[must_use]
     pub fn new(port: Port, limits: AdmissionLimits, clock: Arc<dyn Clock>) -> Arc<Admission> {
-        Admission::observed(port, limits, clock, None)
+        Admission::with_observer(port, limits, clock, None)
     }
 
     /// With an observer, latencies go to it instead of into [`Admission::latencies`].
     #[must_use]
-    pub fn observed(
+    pub fn with_observer(
         port: Port,
         limits: AdmissionLimits,
         clock: Arc<dyn Clock>,
         observer: Option<Observer>,
     ) -> Arc<Admission> {
-        let lane = |limits| LaneUse {
+        let lane = |limits| LaneUsage {
             limits,
             requests: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -135,13 +135,13 @@ impl Admission {
 
     /// Counts a request in, or says why not. A single request is let in however big it is, so that none is refused for ever. `own` are the
     /// requests that its peer has in flight with this one, `share` the bytes that one lane may hold now.
-    fn enter(&self, lane: Lane, bytes: usize, own: usize, share: usize) -> Result<(), String> {
-        let of_lane = &self.lanes[lane as usize];
-        let LaneLimits { requests: requests_max, bytes: bytes_max } = of_lane.limits;
-        let requests = of_lane.requests.fetch_add(1, Ordering::Relaxed);
-        let held = of_lane.bytes.fetch_add(bytes, Ordering::Relaxed);
+    fn try_admit(&self, lane: Lane, bytes: usize, peer_requests: usize, share: usize) -> Result<(), String> {
+        let usage = &self.lanes[lane as usize];
+        let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;
+        let requests = usage.requests.fetch_add(1, Ordering::Relaxed);
+        let held = usage.bytes.fetch_add(bytes, Ordering::Relaxed);
         let label = lane.label();
-        let left =
+        let remaining =
             LaneLimits { requests: requests_max.saturating_sub(requests), bytes: bytes_max.saturating_sub(held) };
         let reason = if requests >= requests_max {
             format!("the broker has {requests} {label} requests in flight, limit {requests_max}")
@@ -151,19 +151,19 @@ impl Admission {
             format!(
                 "the broker holds {held} bytes of {label} requests in flight, and its share of the process is {share} now"
             )
-        } else if left.is_less_than(own, bytes, greed(lane)) {
+        } else if remaining.is_exceeded_by_peer(peer_requests, bytes, peer_share_factor(lane)) {
             format!(
-                "this connection has {own} requests in flight, and there is room for fewer {label} requests than that"
+                "this connection has {peer_requests} requests in flight, and there is room for fewer {label} requests than that"
             )
         } else {
             return Ok(());
         };
-        self.count_out(lane as usize, bytes);
-        of_lane.refused.fetch_add(1, Ordering::Relaxed);
+        self.release(lane as usize, bytes);
+        usage.refused.fetch_add(1, Ordering::Relaxed);
         Err(format!("[OVERLOAD]system busy, start flow control for a while: {reason}"))
     }
 
-    fn count_out(&self, lane: usize, bytes: usize) {
+    fn release(&self, lane: usize, bytes: usize) {
         let lane = &self.lanes[lane];
         let requests = lane.requests.fetch_sub(1, Ordering::Relaxed);
         let held = lane.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -172,8 +172,8 @@ impl Admission {
 }
 
 impl Gate for Admission {
-    fn leave(&self, ticket: &Ticket, left: Left) {
-        self.count_out(ticket.lane, ticket.bytes);
+    fn leave(&self, ticket: &Ticket, left: RequestOutcome) {
+        self.release(ticket.lane, ticket.bytes);
         let took = self.clock.monotonic().saturating_sub(ticket.entered);
         let rpc = Rpc::new(ticket.code, left);
         match &self.observer {
@@ -184,23 +184,23 @@ impl Gate for Admission {
 }
 
 /// A service behind an admission: what does not fit is answered with code 2 and never reaches it.
-pub(super) struct Admitted {
+pub(super) struct AdmissionService {
     pub(super) admission: Arc<Admission>,
     pub(super) service: Arc<dyn Service>,
 }
 
-impl Service for Admitted {
+impl Service for AdmissionService {
     fn request(&self, mut request: Request) {
         let (code, bytes) = (request.command.code, request.reply.request_bytes());
-        let lane = self.admission.port.terms(code).unwrap_or_default().lane;
-        let (own, share) = (request.connection.in_flight(), request.connection.request_share());
-        match self.admission.enter(lane, bytes, own, share) {
+        let lane = self.admission.port.policy(code).unwrap_or_default().lane;
+        let (peer_requests, share) = (request.connection.in_flight(), request.connection.request_share());
+        match self.admission.try_admit(lane, bytes, peer_requests, share) {
             Ok(()) => {
                 let ticket = Ticket { lane: lane as usize, bytes, code, entered: self.admission.clock.monotonic() };
                 request.reply.pass(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
                 self.service.request(request);
             }
-            Err(remark) => request.reply.answer(Command {
+            Err(remark) => request.reply.respond(Command {
                 code: response::SYSTEM_BUSY,
                 remark: Some(remark),
                 ..Command::default()
@@ -225,27 +225,27 @@ mod tests {
     };
 
     /// The share of a broker that is alone.
-    const ALONE: usize = 1 << 30;
+    const FULL_SHARE: usize = 1 << 30;
 
     fn check(admission: &Admission, lane: Lane, bytes: usize, expected: Result<(), &str>) {
         check_peer(admission, lane, (bytes, 1), expected);
     }
 
-    fn check_peer(admission: &Admission, lane: Lane, (bytes, own): (usize, usize), expected: Result<(), &str>) {
+    fn check_peer(admission: &Admission, lane: Lane, (bytes, peer_requests): (usize, usize), expected: Result<(), &str>) {
         let expected =
             expected.map_err(|reason| format!("[OVERLOAD]system busy, start flow control for a while: {reason}"));
-        assert_eq!(admission.enter(lane, bytes, own, ALONE), expected);
+        assert_eq!(admission.try_admit(lane, bytes, peer_requests, FULL_SHARE), expected);
     }
 
     #[test]
-    fn a_full_lane_refuses_and_its_neighbours_do_not() {
+    fn full_lane_does_not_affect_other_lanes() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 10, Ok(()));
         check(&admission, Lane::Send, 10, Ok(()));
         check(&admission, Lane::Send, 10, Err("the broker has 2 send requests in flight, limit 2"));
         check(&admission, Lane::Fetch, 10, Ok(()));
         check(&admission, Lane::Control, 10, Ok(()));
-        admission.count_out(Lane::Send as usize, 10);
+        admission.release(Lane::Send as usize, 10);
         check(&admission, Lane::Send, 10, Ok(()));
         assert_eq!(admission.in_flight(Lane::Send), (2, 20));
         assert_eq!(admission.refused(Lane::Send), 1);
@@ -256,7 +256,7 @@ mod tests {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 4000, Ok(()));
         check(&admission, Lane::Send, 1, Err("the broker holds 4000 bytes of send requests in flight, limit 100"));
-        admission.count_out(Lane::Send as usize, 4000);
+        admission.release(Lane::Send as usize, 4000);
         check(&admission, Lane::Send, 60, Ok(()));
         check(&admission, Lane::Send, 41, Err("the broker holds 60 bytes of send requests in flight, limit 100"));
         check(&admission, Lane::Send, 40, Ok(()));
@@ -264,16 +264,16 @@ mod tests {
     }
 
     /// Peers that pull without end, one after the other: how many pulls each gets in.
-    fn greedy(peers: usize) -> Vec<usize> {
+    fn admitted_pulls_per_peer(peers: usize) -> Vec<usize> {
         let fetch = LaneLimits { requests: 1_000, bytes: 100_000 };
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
-        let pulls = |_| (1..).take_while(|own| admission.enter(Lane::Fetch, 200, *own, ALONE).is_ok()).count();
+        let pulls = |_| (1..).take_while(|peer_requests| admission.try_admit(Lane::Fetch, 200, *peer_requests, FULL_SHARE).is_ok()).count();
         (0..peers).map(pulls).collect()
     }
 
     #[test]
-    fn greedy_peers_leave_room_for_others() {
-        assert_eq!(greedy(6), [250, 125, 63, 31, 16, 8]);
+    fn greedy_peers_leave_capacity_for_others() {
+        assert_eq!(admitted_pulls_per_peer(6), [250, 125, 63, 31, 16, 8]);
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         let reason = "this connection has 2 requests in flight, and there is room for fewer fetch requests than that";
         check_peer(&admission, Lane::Fetch, (10, 2), Err(reason));

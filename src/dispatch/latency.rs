@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use crate::protocol::codes::{self, response};
-use crate::protocol::requests::{Needs, Port};
-use crate::remoting::Left;
+use crate::protocol::requests::{Requirement, Port};
+use crate::remoting::RequestOutcome;
 
 /// Upper bounds of the buckets in microseconds: Java's, and more where sends really are. One more bucket takes what is longer.
 pub const LATENCY_BOUNDS_MICROS: [u64; 15] = [
@@ -25,11 +25,11 @@ const REFUSALS: [(&str, &[i32]); 5] = [
     ("no_topic", &[response::TOPIC_NOT_EXIST]),
 ];
 const OTHER_REFUSAL: &str = "failed";
-const STORED: [i32; 4] =
+const STORED_CODES: [i32; 4] =
     [response::SUCCESS, response::FLUSH_DISK_TIMEOUT, response::SLAVE_NOT_AVAILABLE, response::FLUSH_SLAVE_TIMEOUT];
 
 /// Stands for every code that is in no table of Java's.
-const UNKNOWN: i32 = -1;
+const UNKNOWN_CODE: i32 = -1;
 
 /// What requests are told apart by. Codes Java does not know count as one, so the number of cells is bounded by the tables of
 /// `protocol::codes` whatever peers send.
@@ -69,16 +69,16 @@ impl RpcResult {
 }
 
 impl Rpc {
-    pub(super) fn new(request: i32, left: Left) -> Rpc {
+    pub(super) fn new(request: i32, completion: RequestOutcome) -> Rpc {
         Rpc {
-            request: codes::request_name(request).map_or(UNKNOWN, |_| request),
-            response: codes::response_name(left.response).map_or(UNKNOWN, |_| left.response),
-            result: match left {
-                Left { given_up: true, .. } => RpcResult::Failed,
-                Left { oneway: true, .. } => RpcResult::Oneway,
+            request: codes::request_name(request).map_or(UNKNOWN_CODE, |_| request),
+            response: codes::response_name(completion.response).map_or(UNKNOWN_CODE, |_| completion.response),
+            result: match completion {
+                RequestOutcome { given_up: true, .. } => RpcResult::Failed,
+                RequestOutcome { oneway: true, .. } => RpcResult::Oneway,
                 _ => RpcResult::Success,
             },
-            long_polling: left.suspended,
+            long_polling: completion.suspended,
         }
     }
 
@@ -97,12 +97,12 @@ impl Rpc {
 
 /// One histogram.
 #[derive(Debug, Default)]
-pub struct Latency {
+pub struct LatencyHistogram {
     buckets: [AtomicU64; LATENCY_BOUNDS_MICROS.len() + 1],
     micros: AtomicU64,
 }
 
-impl Latency {
+impl LatencyHistogram {
     fn record(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_MICROS.iter().position(|bound| micros <= *bound);
@@ -127,15 +127,15 @@ impl Latency {
 /// lock once.
 #[derive(Debug, Default)]
 pub struct Latencies {
-    cells: RwLock<BTreeMap<Rpc, Arc<Latency>>>,
+    histograms: RwLock<BTreeMap<Rpc, Arc<LatencyHistogram>>>,
 }
 
 impl Latencies {
     pub(super) fn record(&self, rpc: Rpc, took: Duration) {
-        if let Some(cell) = self.cells.read().unwrap_or_else(PoisonError::into_inner).get(&rpc) {
-            return cell.record(took);
+        if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&rpc) {
+            return histogram.record(took);
         }
-        self.cells.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(took);
+        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(took);
     }
 
     /// Sends that were refused, by reason.
@@ -144,8 +144,8 @@ impl Latencies {
         let mut refused: BTreeMap<_, _> = REFUSALS.into_iter().map(|(reason, _)| (reason, 0)).collect();
         refused.insert(OTHER_REFUSAL, 0);
         for (rpc, latency) in self.all() {
-            let is_send = Port::Broker.terms(rpc.request).is_some_and(|terms| terms.needs == Needs::Write);
-            if is_send && !STORED.contains(&rpc.response) {
+            let is_send = Port::Broker.policy(rpc.request).is_some_and(|terms| terms.needs == Requirement::Write);
+            if is_send && !STORED_CODES.contains(&rpc.response) {
                 let reason = REFUSALS.into_iter().find(|(_, codes)| codes.contains(&rpc.response));
                 *refused.entry(reason.map_or(OTHER_REFUSAL, |(reason, _)| reason)).or_default() +=
                     latency.counts().iter().sum::<u64>();
@@ -156,9 +156,9 @@ impl Latencies {
 
     /// All of them.
     #[must_use]
-    pub fn all(&self) -> Vec<(Rpc, Arc<Latency>)> {
-        let cells = self.cells.read().unwrap_or_else(PoisonError::into_inner);
-        cells.iter().map(|(rpc, cell)| (*rpc, Arc::clone(cell))).collect()
+    pub fn all(&self) -> Vec<(Rpc, Arc<LatencyHistogram>)> {
+        let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);
+        histograms.iter().map(|(rpc, histogram)| (*rpc, Arc::clone(histogram))).collect()
     }
 }
 
@@ -166,20 +166,20 @@ impl Latencies {
 mod tests {
     use super::*;
 
-    const ANSWERED: Left = Left { response: 0, oneway: false, given_up: false, suspended: false };
+    const SUCCEEDED: RequestOutcome = RequestOutcome { response: 0, oneway: false, given_up: false, suspended: false };
 
     /// Records one request and compares the whole table.
-    fn check(code: i32, left: Left, took: Duration, expected: (&str, &str, &str, bool), bucket: usize) {
+    fn check(code: i32, completion: RequestOutcome, took: Duration, expected: (&str, &str, &str, bool), bucket: usize) {
         let latencies = Latencies::default();
-        latencies.record(Rpc::new(code, left), took);
+        latencies.record(Rpc::new(code, completion), took);
         let seen: Vec<_> = latencies
             .all()
             .into_iter()
-            .map(|(rpc, cell)| {
+            .map(|(rpc, histogram)| {
                 (
                     (rpc.request_name(), rpc.response_name(), rpc.result.label(), rpc.long_polling),
-                    cell.counts(),
-                    cell.sum_micros(),
+                    histogram.counts(),
+                    histogram.sum_micros(),
                 )
             })
             .collect();
@@ -189,19 +189,19 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_told_apart_by_code_answer_and_end() {
-        check(10, ANSWERED, Duration::from_micros(1_000), ("SEND_MESSAGE", "SUCCESS", "success", false), 2);
-        check(10, ANSWERED, Duration::from_micros(1_001), ("SEND_MESSAGE", "SUCCESS", "success", false), 3);
-        let oneway = Left { oneway: true, ..ANSWERED };
+    fn latencies_are_keyed_by_request_code_response_code_and_result() {
+        check(10, SUCCEEDED, Duration::from_micros(1_000), ("SEND_MESSAGE", "SUCCESS", "success", false), 2);
+        check(10, SUCCEEDED, Duration::from_micros(1_001), ("SEND_MESSAGE", "SUCCESS", "success", false), 3);
+        let oneway = RequestOutcome { oneway: true, ..SUCCEEDED };
         check(15, oneway, Duration::from_millis(50), ("UPDATE_CONSUMER_OFFSET", "SUCCESS", "oneway", false), 8);
-        let given_up = Left { response: 1, given_up: true, ..ANSWERED };
+        let given_up = RequestOutcome { response: 1, given_up: true, ..SUCCEEDED };
         let failed = ("SEND_MESSAGE", "SYSTEM_ERROR", "process_request_failed", false);
         check(10, given_up, Duration::from_secs(3), failed, 14);
-        let held = Left { response: 19, suspended: true, ..ANSWERED };
+        let held = RequestOutcome { response: 19, suspended: true, ..SUCCEEDED };
         check(11, held, Duration::from_secs(15), ("PULL_MESSAGE", "PULL_NOT_FOUND", "success", true), 15);
         check(
             -7,
-            Left { response: 3, ..ANSWERED },
+            RequestOutcome { response: 3, ..SUCCEEDED },
             Duration::ZERO,
             ("UNKNOWN", "REQUEST_CODE_NOT_SUPPORTED", "success", false),
             0,
@@ -219,7 +219,7 @@ mod tests {
         for (code, response) in
             [(10, 2), (310, 2), (320, 13), (310, 1), (310, 14), (310, 16), (310, 17), (310, 0), (310, 10), (11, 2)]
         {
-            latencies.record(Rpc::new(code, Left { response, ..ANSWERED }), Duration::ZERO);
+            latencies.record(Rpc::new(code, RequestOutcome { response, ..SUCCEEDED }), Duration::ZERO);
         }
         assert_eq!(latencies.refused_sends(), all([2, 1, 1, 1, 1, 1]));
     }

@@ -29,13 +29,13 @@ mod latency;
 
 pub use crate::protocol::requests::Lane;
 pub use admission::{Admission, AdmissionLimits, LaneLimits};
-pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, Latency, Rpc, RpcResult};
+pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, LatencyHistogram, Rpc, RpcResult};
 
 /// Why a port could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Somebody else in this process has it.
-    #[error("{owner} {}", taken(*.address, .holder))]
+    #[error("{owner} {}", port_taken_message(*.address, .holder))]
     Taken {
         /// Who wanted it.
         owner: Arc<str>,
@@ -45,7 +45,7 @@ pub enum Error {
         holder: Arc<str>,
     },
     /// The operating system refuses.
-    #[error("{owner} {}", refused(*.address, .source))]
+    #[error("{owner} {}", bind_failed_message(*.address, .source))]
     Bind {
         /// Who wanted it.
         owner: Arc<str>,
@@ -61,17 +61,17 @@ impl Error {
     #[must_use]
     pub fn reason(&self) -> String {
         match self {
-            Error::Taken { address, holder, .. } => taken(*address, holder),
-            Error::Bind { address, source, .. } => refused(*address, source),
+            Error::Taken { address, holder, .. } => port_taken_message(*address, holder),
+            Error::Bind { address, source, .. } => bind_failed_message(*address, source),
         }
     }
 }
 
-fn taken(address: SocketAddr, holder: &str) -> String {
+fn port_taken_message(address: SocketAddr, holder: &str) -> String {
     format!("cannot listen on {address}: {holder} of this process does; give one of them another port")
 }
 
-fn refused(address: SocketAddr, source: &io::Error) -> String {
+fn bind_failed_message(address: SocketAddr, source: &io::Error) -> String {
     match source.kind() {
         io::ErrorKind::AddrInUse => {
             format!(
@@ -109,7 +109,7 @@ pub struct PortStatus {
 
 /// An open port. Dropping it stops listening and drains in the background; [`close`](Opened::close) waits for that.
 #[must_use = "dropping it closes the port"]
-pub struct Opened {
+pub struct OpenPort {
     dispatch: Dispatch,
     status: PortStatus,
     tasks: Tasks,
@@ -125,13 +125,13 @@ impl Dispatch {
 
     /// The same table; what is opened by it is served by tasks of another group.
     #[must_use]
-    pub fn served_by(&self, tasks: &Tasks) -> Dispatch {
+    pub fn with_tasks(&self, tasks: &Tasks) -> Dispatch {
         Dispatch { tasks: tasks.clone(), ..self.clone() }
     }
 
     /// The same table; on the ports that are opened by it, `greeter` looks at each connection first.
     #[must_use]
-    pub fn greeted_by(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
+    pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
         Dispatch { greeter: Some(greeter), ..self.clone() }
     }
 
@@ -147,7 +147,7 @@ impl Dispatch {
         address: SocketAddr,
         admission: Option<&Arc<Admission>>,
         service: Arc<dyn Service>,
-    ) -> Result<Opened, Error> {
+    ) -> Result<OpenPort, Error> {
         let mut ports = self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(holder) = ports.get(&address) {
             return Err(Error::Taken { owner: Arc::clone(owner), address, holder: Arc::clone(&holder.owner) });
@@ -165,13 +165,13 @@ impl Dispatch {
         ports.insert(status.address, status.clone());
         drop(ports);
         let service = match admission {
-            Some(admission) => Arc::new(admission::Admitted { admission: Arc::clone(admission), service }),
+            Some(admission) => Arc::new(admission::AdmissionService { admission: Arc::clone(admission), service }),
             None => service,
         };
         let tasks = self.tasks.child();
         listener.greeted_by(self.greeter.clone()).serve(owner, service, &self.shared.transport, &tasks);
         tracing::info!(%owner, address = %status.address, "listening");
-        Ok(Opened { dispatch: self.clone(), status, tasks })
+        Ok(OpenPort { dispatch: self.clone(), status, tasks })
     }
 
     /// The open ports by address.
@@ -187,7 +187,7 @@ impl Dispatch {
     }
 }
 
-impl Opened {
+impl OpenPort {
     /// The address with the real port.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
@@ -208,7 +208,7 @@ impl Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for OpenPort {
     fn drop(&mut self) {
         self.tasks.cancel();
         self.dispatch.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.status.address);

@@ -18,7 +18,7 @@ pub trait Clock: Send + Sync {
 }
 
 /// Never ends without a time to wait for.
-pub(crate) async fn sleep_if(wait: Option<Duration>) {
+pub(crate) async fn sleep_or_pending(wait: Option<Duration>) {
     match wait {
         Some(wait) => tokio::time::sleep(wait).await,
         None => std::future::pending().await,

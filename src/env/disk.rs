@@ -18,7 +18,7 @@ pub enum OpenMode {
 
 /// One name in a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct DirEntry {
     /// File name without the folder.
     pub name: String,
     /// Whether it is a folder.
@@ -88,7 +88,7 @@ pub trait Disk: Send + Sync {
     }
 
     /// Opens a file of which a few pages are read here and there: the kernel reads nothing ahead.
-    fn open_to_look_up(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+    fn open_for_random_reads(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open_to_read(path)
     }
 
@@ -110,11 +110,11 @@ pub trait Disk: Send + Sync {
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// The names in a folder, sorted; a missing folder has none. `lost+found`, which is the file system's own, is left out.
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
     /// Calls `read` with each number below `count`, in any order and several at once where the disk has more to give to several readers. The
     /// simulated disk takes them one after the other.
-    fn read_each(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+    fn read_in_parallel(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
         (0..count).for_each(read);
     }
 
@@ -146,7 +146,7 @@ pub trait Disk: Send + Sync {
 
     /// Names the time since the machine was started: what was written in an earlier one and not synced may be lost, in part too. None when nobody
     /// knows.
-    fn machine_run(&self) -> Option<String> {
+    fn boot_id(&self) -> Option<String> {
         None
     }
 
@@ -156,21 +156,21 @@ pub trait Disk: Send + Sync {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 
     /// Keeps a folder for its holder, by whatever name or mount others come to it. `WouldBlock` when somebody has it.
-    fn lock_folder(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+    fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         self.lock(path)
     }
 
     /// Keeps others from taking the lock above while something is only read; several may. A missing lock file is not made: none.
     /// `WouldBlock` when somebody holds the lock.
-    fn lock_to_read(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
+    fn lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         if self.exists(path) { self.lock(path).map(Some) } else { Ok(None) }
     }
 
     /// Gives a folder another name on its file system; an empty folder of that name is replaced. Durable after [`Disk::sync_dir`] of the
     /// folder above.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let what = format!("{} to {}", from.display(), to.display());
-        Err(io::Error::new(io::ErrorKind::Unsupported, what))
+        let message = format!("{} to {}", from.display(), to.display());
+        Err(io::Error::new(io::ErrorKind::Unsupported, message))
     }
 }
 
@@ -182,7 +182,7 @@ pub trait Volume: Send + Sync {
     fn sync(&self) -> io::Result<()>;
 
     /// Whether a sync alone makes every file durable, costs no more than those of the written files, and reports whatever went wrong.
-    fn stands_for_files(&self) -> bool {
+    fn can_replace_file_syncs(&self) -> bool {
         false
     }
 }
@@ -199,7 +199,7 @@ pub trait File: Send + Sync {
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()>;
 
     /// A hint: this range, which holds nothing yet, will be written soon. May block.
-    fn will_write(&self, _range: std::ops::Range<u64>) {}
+    fn prefault(&self, _range: std::ops::Range<u64>) {}
 
     /// Makes all written bytes durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;

@@ -29,22 +29,22 @@ mod tasks;
 mod tls;
 mod usage;
 
-pub use acceptor::{Acceptor, Arrival, Missed, Place, Places, WhenFull, listen};
+pub use acceptor::{Acceptor, AcceptedConnection, AcceptError, Permit, ConnectionLimit, WhenFull, listen};
 pub use calendar::{local_day, local_hour, local_timestamp};
-pub(crate) use clock::sleep_if;
+pub(crate) use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
-pub use disk::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume, is_disk_full};
+pub use disk::{DeviceId, Disk, DiskSpace, DirEntry, File, Inodes, LockGuard, OpenMode, Volume, is_disk_full};
 pub use entropy::{Entropy, SystemEntropy};
 pub use output::Output;
-pub use pool::{Device, Full, IoPool, Job, Refused, Share};
-pub use program::{Program, TemporaryFolder, claim_port, raise_file_limit};
+pub use pool::{Device, PoolFull, IoPool, Job, RejectedJob, PoolShare};
+pub use program::{ChildProcess, TemporaryDir, claim_port, raise_file_limit};
 pub use rotated_file::RotatedFile;
 pub use signals::ignores_hangup;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use system_disk::SystemDisk;
 pub use tasks::{Panicked, TaskKind, Tasks, let_others_run, let_sockets_be_polled};
 pub use tls::{Certificate, CertificateError, Tls, TlsMode};
-pub use usage::{Process, Usage};
+pub use usage::{ProcessInfo, Usage};
 
 /// The environment handed to every shell at start.
 #[derive(Clone)]

@@ -19,37 +19,37 @@ use super::RotatedFile;
 const QUEUE_BYTES: usize = 1024 * 1024;
 
 /// Written at a time, so that it shows whether somebody reads.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Pause when the other side takes nothing and does not let its writer wait.
-const PAUSE: Duration = Duration::from_millis(20);
+const WOULD_BLOCK_DELAY: Duration = Duration::from_millis(20);
 
 /// A file is flushed this often while nothing is written, so that it notices when it was deleted.
-const FILE_PERIOD: Duration = Duration::from_secs(1);
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Says in one line how many are missing.
-pub type Missing = fn(u64) -> String;
+pub type DropNotice = fn(u64) -> String;
 
 /// A way out. Clones write to the same; its thread ends when all are gone and everything is written.
 #[derive(Clone)]
 pub struct Output {
     queue: Arc<Queue>,
-    _open: Arc<Open>,
+    _close_on_drop: Arc<CloseOnDrop>,
 }
 
 #[derive(Default)]
 struct Queue {
-    waiting: Mutex<Waiting>,
+    pending: Mutex<PendingText>,
     /// Told when there is something to write.
     arrived: Condvar,
     /// Told when all that was taken has been written, or given up.
     written: Condvar,
     /// Grows with every piece that the other side took.
-    pieces: AtomicU64,
+    chunks_written: AtomicU64,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct PendingText {
     text: Vec<u8>,
     /// Lines that had no room.
     dropped: u64,
@@ -58,11 +58,11 @@ struct Waiting {
 }
 
 /// Closes the queue when the last clone is dropped.
-struct Open(Arc<Queue>);
+struct CloseOnDrop(Arc<Queue>);
 
-impl Drop for Open {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        self.0.waiting().is_closed = true;
+        self.0.pending().is_closed = true;
         self.0.arrived.notify_one();
     }
 }
@@ -72,80 +72,80 @@ impl Output {
     ///
     /// # Errors
     /// The kernel's, when there is no thread to be had.
-    pub fn start(name: &str, target: impl Write + Send + 'static, missing: Missing) -> io::Result<Output> {
-        Output::spawn(name, target, missing, None)
+    pub fn start(name: &str, target: impl Write + Send + 'static, drop_notice: DropNotice) -> io::Result<Output> {
+        Output::spawn(name, target, drop_notice, None)
     }
 
     /// As [`Output::start`], for a file.
     ///
     /// # Errors
     /// As there.
-    pub fn start_file(name: &str, file: RotatedFile, missing: Missing) -> io::Result<Output> {
-        Output::spawn(name, file, missing, Some(FILE_PERIOD))
+    pub fn start_file(name: &str, file: RotatedFile, drop_notice: DropNotice) -> io::Result<Output> {
+        Output::spawn(name, file, drop_notice, Some(FILE_CHECK_INTERVAL))
     }
 
     fn spawn(
         name: &str,
         target: impl Write + Send + 'static,
-        missing: Missing,
+        drop_notice: DropNotice,
         period: Option<Duration>,
     ) -> io::Result<Output> {
         let queue = Arc::new(Queue::default());
-        let writer = Writer { queue: Arc::clone(&queue), target, missing, period, is_torn: false };
+        let writer = Writer { queue: Arc::clone(&queue), target, drop_notice, period, is_mid_line: false };
         thread::Builder::new().name(name.to_owned()).spawn(move || writer.run())?;
-        Ok(Output { _open: Arc::new(Open(Arc::clone(&queue))), queue })
+        Ok(Output { _close_on_drop: Arc::new(CloseOnDrop(Arc::clone(&queue))), queue })
     }
 
     /// Leaves whole lines to be written; they are dropped when too much waits already.
     pub fn write(&self, lines: &[u8]) {
-        let mut waiting = self.queue.waiting();
-        if waiting.text.len() + lines.len() > QUEUE_BYTES {
-            waiting.dropped += count(lines);
+        let mut pending = self.queue.pending();
+        if pending.text.len() + lines.len() > QUEUE_BYTES {
+            pending.dropped += count_lines(lines);
             return;
         }
-        waiting.text.extend_from_slice(lines);
-        let sleeps = !waiting.is_writing;
-        drop(waiting);
-        if sleeps {
+        pending.text.extend_from_slice(lines);
+        let is_idle = !pending.is_writing;
+        drop(pending);
+        if is_idle {
             self.queue.arrived.notify_one();
         }
     }
 
     /// Waits until everything is written, but no longer than `patience` while nothing is taken.
-    pub fn flush(&self, patience: Duration) {
-        let mut waiting = self.queue.waiting();
-        while waiting.is_writing || waiting.is_something() {
-            let before = self.queue.pieces.load(Ordering::Relaxed);
+    pub fn flush(&self, timeout: Duration) {
+        let mut pending = self.queue.pending();
+        while pending.is_writing || pending.has_output() {
+            let before = self.queue.chunks_written.load(Ordering::Relaxed);
             let (after, waited) =
-                self.queue.written.wait_timeout(waiting, patience).unwrap_or_else(PoisonError::into_inner);
-            if waited.timed_out() && self.queue.pieces.load(Ordering::Relaxed) == before {
+                self.queue.written.wait_timeout(pending, timeout).unwrap_or_else(PoisonError::into_inner);
+            if waited.timed_out() && self.queue.chunks_written.load(Ordering::Relaxed) == before {
                 return;
             }
-            waiting = after;
+            pending = after;
         }
     }
 }
 
 impl Queue {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> MutexGuard<'_, PendingText> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Waiting {
-    fn is_something(&self) -> bool {
+impl PendingText {
+    fn has_output(&self) -> bool {
         !self.text.is_empty() || self.dropped > 0
     }
 }
 
 /// Whole lines, as far as they are no longer than a piece.
-fn piece(text: &[u8]) -> &[u8] {
-    let Some(piece) = text.get(..PIECE_BYTES) else { return text };
-    let end = piece.iter().rposition(|byte| *byte == b'\n');
-    &piece[..end.map_or(PIECE_BYTES, |end| end + 1)]
+fn next_chunk(text: &[u8]) -> &[u8] {
+    let Some(chunk) = text.get(..CHUNK_BYTES) else { return text };
+    let end = chunk.iter().rposition(|byte| *byte == b'\n');
+    &chunk[..end.map_or(CHUNK_BYTES, |end| end + 1)]
 }
 
-fn count(lines: &[u8]) -> u64 {
+fn count_lines(lines: &[u8]) -> u64 {
     lines.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
@@ -153,11 +153,11 @@ fn count(lines: &[u8]) -> u64 {
 struct Writer<T> {
     queue: Arc<Queue>,
     target: T,
-    missing: Missing,
+    drop_notice: DropNotice,
     /// How long it waits for text before it goes on without.
     period: Option<Duration>,
     /// The target has taken the beginning of a line only.
-    is_torn: bool,
+    is_mid_line: bool,
 }
 
 impl<T: Write> Writer<T> {
@@ -165,49 +165,49 @@ impl<T: Write> Writer<T> {
         let (mut text, mut lost) = (Vec::new(), 0);
         while let Some(dropped) = self.take(&mut text) {
             lost += self.write(&text) + dropped;
-            if lost > 0 && self.write((self.missing)(lost).as_bytes()) == 0 {
+            if lost > 0 && self.write((self.drop_notice)(lost).as_bytes()) == 0 {
                 lost = 0;
             }
             text.clear();
-            self.queue.waiting().is_writing = false;
+            self.queue.pending().is_writing = false;
             self.queue.written.notify_all();
         }
     }
 
     /// Waits for text and takes all there is, with the number of lines that were dropped behind it; none when nobody writes any more.
     fn take(&self, text: &mut Vec<u8>) -> Option<u64> {
-        let mut waiting = self.queue.waiting();
-        while !waiting.is_something() {
-            if waiting.is_closed {
+        let mut pending = self.queue.pending();
+        while !pending.has_output() {
+            if pending.is_closed {
                 return None;
             }
             if let Some(period) = self.period {
-                (waiting, _) = self.queue.arrived.wait_timeout(waiting, period).unwrap_or_else(PoisonError::into_inner);
+                (pending, _) = self.queue.arrived.wait_timeout(pending, period).unwrap_or_else(PoisonError::into_inner);
                 break;
             }
-            waiting = self.queue.arrived.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+            pending = self.queue.arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);
         }
-        std::mem::swap(&mut waiting.text, text);
-        waiting.is_writing = true;
-        Some(std::mem::take(&mut waiting.dropped))
+        std::mem::swap(&mut pending.text, text);
+        pending.is_writing = true;
+        Some(std::mem::take(&mut pending.dropped))
     }
 
     /// Returns how many lines were not taken.
     fn write(&mut self, text: &[u8]) -> u64 {
-        let mut left = text;
+        let mut remaining = text;
         // No line is to go into a file that was deleted meanwhile.
         let _unflushed = self.target.flush();
-        if self.is_torn && self.write_some(b"\n").is_ok() {
-            self.is_torn = false;
+        if self.is_mid_line && self.write_some(b"\n").is_ok() {
+            self.is_mid_line = false;
         }
-        while !left.is_empty() {
-            match self.write_some(piece(left)) {
+        while !remaining.is_empty() {
+            match self.write_some(next_chunk(remaining)) {
                 Ok(written) => {
-                    self.queue.pieces.fetch_add(1, Ordering::Relaxed);
-                    self.is_torn = left[..written].last() != Some(&b'\n');
-                    left = &left[written..];
+                    self.queue.chunks_written.fetch_add(1, Ordering::Relaxed);
+                    self.is_mid_line = remaining[..written].last() != Some(&b'\n');
+                    remaining = &remaining[written..];
                 }
-                Err(_) => return count(left),
+                Err(_) => return count_lines(remaining),
             }
         }
         // What a buffer of the library still holds; there is none in front of stderr.
@@ -222,7 +222,7 @@ impl<T: Write> Writer<T> {
                 Ok(written) => return Ok(written),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // A pipe that somebody else has made non-blocking.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(PAUSE),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(WOULD_BLOCK_DELAY),
                 Err(error) => return Err(error),
             }
         }
@@ -236,18 +236,18 @@ mod tests {
     use super::*;
 
     /// Never a measure of speed.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Takes a piece when the test wants it to, and says what it got.
     struct Reader {
-        may: Receiver<io::Result<()>>,
-        got: SyncSender<String>,
+        permits: Receiver<io::Result<()>>,
+        received: SyncSender<String>,
     }
 
     impl Write for Reader {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-            self.may.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))?;
-            self.got.send(String::from_utf8_lossy(text).into_owned()).unwrap();
+            self.permits.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))?;
+            self.received.send(String::from_utf8_lossy(text).into_owned()).unwrap();
             Ok(text.len())
         }
 
@@ -257,53 +257,53 @@ mod tests {
     }
 
     fn start() -> (Output, SyncSender<io::Result<()>>, Receiver<String>) {
-        let ((let_it, may), (got, gets)) = (sync_channel(100), sync_channel(100));
-        let missing = |lines| format!("{lines} missing\n");
-        (Output::start("test", Reader { may, got }, missing).unwrap(), let_it, gets)
+        let ((allow_write, permits), (received, written)) = (sync_channel(100), sync_channel(100));
+        let drop_notice = |lines| format!("{lines} missing\n");
+        (Output::start("test", Reader { permits, received }, drop_notice).unwrap(), allow_write, written)
     }
 
     #[test]
-    fn who_writes_never_waits_and_hears_later_what_is_missing() {
-        let (output, let_it, gets) = start();
+    fn writes_never_block_and_dropped_lines_are_reported() {
+        let (output, allow_write, written) = start();
         let line = [vec![b'x'; 99], vec![b'\n']].concat();
         let all = 3 * QUEUE_BYTES / line.len();
         (0..all).for_each(|_| output.write(&line));
         output.flush(Duration::from_millis(1));
         let mut lines = 0;
-        let missing = loop {
-            let_it.send(Ok(())).unwrap();
-            let text = gets.recv_timeout(PATIENCE).unwrap();
+        let dropped = loop {
+            allow_write.send(Ok(())).unwrap();
+            let text = written.recv_timeout(TEST_TIMEOUT).unwrap();
             match text.strip_suffix(" missing\n") {
-                Some(missing) => break missing.parse::<usize>().unwrap(),
+                Some(dropped) => break dropped.parse::<usize>().unwrap(),
                 None => lines += text.bytes().filter(|byte| *byte == b'\n').count(),
             }
         };
-        assert!(missing >= all / 3, "{missing} of {all} had no room");
-        assert_eq!(lines + missing, all);
+        assert!(dropped >= all / 3, "{dropped} of {all} had no room");
+        assert_eq!(lines + dropped, all);
     }
 
     #[test]
-    fn lines_that_nobody_takes_are_counted_until_somebody_does() {
-        let (output, let_it, gets) = start();
+    fn failed_lines_are_counted_until_a_write_succeeds() {
+        let (output, allow_write, written) = start();
         for _ in 0..3 {
             // The lines, and the word that they are missing.
-            (0..2).for_each(|_| let_it.send(Err(io::ErrorKind::StorageFull.into())).unwrap());
+            (0..2).for_each(|_| allow_write.send(Err(io::ErrorKind::StorageFull.into())).unwrap());
             output.write(b"one\ntwo\n");
-            output.flush(PATIENCE);
+            output.flush(TEST_TIMEOUT);
         }
-        (0..2).for_each(|_| let_it.send(Ok(())).unwrap());
+        (0..2).for_each(|_| allow_write.send(Ok(())).unwrap());
         output.write(b"three\n");
-        assert_eq!(gets.recv_timeout(PATIENCE).unwrap(), "three\n");
-        assert_eq!(gets.recv_timeout(PATIENCE).unwrap(), "6 missing\n");
+        assert_eq!(written.recv_timeout(TEST_TIMEOUT).unwrap(), "three\n");
+        assert_eq!(written.recv_timeout(TEST_TIMEOUT).unwrap(), "6 missing\n");
     }
 
     #[test]
-    fn what_was_written_before_the_end_comes_out() {
-        let (output, let_it, gets) = start();
+    fn pending_lines_are_written_after_drop() {
+        let (output, allow_write, written) = start();
         output.write(b"last words\n");
         drop(output);
-        let_it.send(Ok(())).unwrap();
-        assert_eq!(gets.recv_timeout(PATIENCE).unwrap(), "last words\n");
-        assert!(gets.recv_timeout(PATIENCE).is_err(), "the thread has ended");
+        allow_write.send(Ok(())).unwrap();
+        assert_eq!(written.recv_timeout(TEST_TIMEOUT).unwrap(), "last words\n");
+        assert!(written.recv_timeout(TEST_TIMEOUT).is_err(), "the thread has ended");
     }
 }

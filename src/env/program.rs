@@ -12,21 +12,21 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, se
 
 /// A child that does not outlive its owner.
 #[derive(Debug)]
-pub struct Program {
+pub struct ChildProcess {
     child: Child,
     log: PathBuf,
 }
 
-impl Program {
+impl ChildProcess {
     /// Starts it without input; what it prints goes to the file `log`.
     ///
     /// # Errors
     /// There is no such program, or the file cannot be written.
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    pub fn start(command: &mut Command, log: &Path) -> io::Result<Program> {
+    pub fn start(command: &mut Command, log: &Path) -> io::Result<ChildProcess> {
         let output = File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
-        Ok(Program { child, log: log.to_owned() })
+        Ok(ChildProcess { child, log: log.to_owned() })
     }
 
     /// Its number.
@@ -36,7 +36,7 @@ impl Program {
     }
 
     /// Whether it runs no more.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
@@ -49,7 +49,7 @@ impl Program {
     }
 
     /// As an operator stops it: SIGTERM.
-    pub fn ask_to_stop(&self) {
+    pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
@@ -58,14 +58,14 @@ impl Program {
         self.signal(Signal::STOP);
     }
 
-    /// After [`Program::pause`].
+    /// After [`ChildProcess::pause`].
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
     /// Ends it as a crash does, and waits for that.
     pub fn kill(&mut self) {
-        if !self.has_ended() {
+        if !self.has_exited() {
             let killed = self.child.kill().and_then(|()| self.child.wait());
             if let Err(error) = killed {
                 tracing::debug!(%error, "kill");
@@ -76,12 +76,12 @@ impl Program {
     /// All it has said.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 }
 
-impl Drop for Program {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         self.kill();
     }
@@ -89,20 +89,20 @@ impl Drop for Program {
 
 /// A folder of its own among the system's temporary ones (`TMPDIR`), removed with all that is in it at the end.
 #[derive(Debug)]
-pub struct TemporaryFolder(PathBuf);
+pub struct TemporaryDir(PathBuf);
 
-impl TemporaryFolder {
+impl TemporaryDir {
     /// Makes it; its name begins with `name`.
     ///
     /// # Errors
     /// It cannot be made.
-    pub fn new(name: &str) -> io::Result<TemporaryFolder> {
+    pub fn new(name: &str) -> io::Result<TemporaryDir> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         loop {
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
             let path = std::env::temp_dir().join(format!("{name}-{}-{number}", std::process::id()));
             match std::fs::create_dir(&path) {
-                Ok(()) => return Ok(TemporaryFolder(path)),
+                Ok(()) => return Ok(TemporaryDir(path)),
                 // Of a process that had the same number and was killed.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
@@ -117,7 +117,7 @@ impl TemporaryFolder {
     }
 }
 
-impl Drop for TemporaryFolder {
+impl Drop for TemporaryDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
             tracing::warn!(path = %self.0.display(), %error, "a temporary folder stays");
@@ -134,7 +134,7 @@ pub fn raise_file_limit() {
 
 /// Below the ephemeral range, where any outgoing connection may take a port.
 const FIRST_PORT: u16 = 12_000;
-const PORTS: u16 = 16_000;
+const PORT_COUNT: u16 = 16_000;
 
 /// The claims of this process; its end gives them back.
 static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
@@ -146,18 +146,18 @@ static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 /// # Errors
 /// No ports are free, or the folder of the locks cannot be made.
 pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
-    let folder = std::env::temp_dir().join("mqcontainer-ports");
-    match std::fs::create_dir(&folder) {
+    let dir = std::env::temp_dir().join("mqcontainer-ports");
+    match std::fs::create_dir(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
     let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
-    let own = u16::try_from(std::process::id() % u32::from(PORTS)).unwrap_or(0);
-    for step in 0..PORTS {
-        let port = FIRST_PORT + (own + step) % PORTS;
+    let first_index = u16::try_from(std::process::id() % u32::from(PORT_COUNT)).unwrap_or(0);
+    for step in 0..PORT_COUNT {
+        let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
         let at = |distance: &i32| port.checked_add_signed(i16::try_from(*distance).ok()?);
         let ports: Vec<u16> = distances.iter().filter_map(at).collect();
-        let claims: Vec<File> = ports.iter().map_while(|port| lock(&folder.join(port.to_string()), *port)).collect();
+        let claims: Vec<File> = ports.iter().map_while(|port| lock(&dir.join(port.to_string()), *port)).collect();
         if claims.len() == distances.len() {
             claimed.extend(claims);
             return Ok(port);
@@ -178,24 +178,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_speaks_into_a_file_and_ends_with_its_owner() {
-        let folder = TemporaryFolder::new("mqcontainer-test").unwrap();
-        let log = folder.path().join("log");
-        let mut program = Program::start(Command::new("sh").args(["-c", "echo said; exec sleep 60"]), &log).unwrap();
-        while program.said() != "said\n" {
+    fn child_logs_to_a_file_and_is_killed_on_drop() {
+        let dir = TemporaryDir::new("mqcontainer-test").unwrap();
+        let log = dir.path().join("log");
+        let mut program = ChildProcess::start(Command::new("sh").args(["-c", "echo said; exec sleep 60"]), &log).unwrap();
+        while program.output() != "said\n" {
             std::thread::yield_now();
         }
-        assert!(!program.has_ended());
-        program.ask_to_stop();
-        while !program.has_ended() {
+        assert!(!program.has_exited());
+        program.terminate();
+        while !program.has_exited() {
             std::thread::yield_now();
         }
-        let other = Program::start(Command::new("sleep").arg("60"), &log).unwrap();
+        let other = ChildProcess::start(Command::new("sleep").arg("60"), &log).unwrap();
         let pid = Pid::from_child(&other.child);
         drop(other);
         assert!(kill_process(pid, Signal::CONT).is_err(), "there is no such process any more");
-        let path = folder.path().to_owned();
-        drop(folder);
+        let path = dir.path().to_owned();
+        drop(dir);
         assert!(!path.exists());
     }
 

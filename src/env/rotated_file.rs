@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 pub struct RotatedFile {
     path: PathBuf,
     /// Bytes of one file.
-    size: u64,
+    max_bytes: u64,
     /// Files, with the one that is written.
-    files: usize,
+    max_files: usize,
     open: Option<(fs::File, u64)>,
 }
 
@@ -20,7 +20,7 @@ impl RotatedFile {
     /// Goes on behind what is in the file already. Nothing is opened yet.
     #[must_use]
     pub fn new(path: &Path, size: u64, files: usize) -> RotatedFile {
-        RotatedFile { path: path.to_owned(), size, files: files.max(1), open: None }
+        RotatedFile { path: path.to_owned(), max_bytes: size, max_files: files.max(1), open: None }
     }
 
     /// Opens the file if need be, and makes its folder.
@@ -30,8 +30,8 @@ impl RotatedFile {
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     pub fn open(&mut self) -> io::Result<()> {
         if self.open.is_none() {
-            if let Some(folder) = self.path.parent() {
-                fs::create_dir_all(folder)?;
+            if let Some(dir) = self.path.parent() {
+                fs::create_dir_all(dir)?;
             }
             let file = fs::OpenOptions::new().append(true).create(true).open(&self.path)?;
             let length = file.metadata()?.len();
@@ -40,7 +40,7 @@ impl RotatedFile {
         Ok(())
     }
 
-    fn aside(&self, number: usize) -> PathBuf {
+    fn rotated_path(&self, number: usize) -> PathBuf {
         let mut name = self.path.as_os_str().to_owned();
         name.push(format!(".{number}"));
         PathBuf::from(name)
@@ -50,14 +50,14 @@ impl RotatedFile {
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     fn rotate(&mut self) -> io::Result<()> {
         self.open = None;
-        if self.files == 1 {
+        if self.max_files == 1 {
             return fs::remove_file(&self.path);
         }
-        for number in (1..self.files - 1).rev() {
+        for number in (1..self.max_files - 1).rev() {
             // There may be fewer yet.
-            let _missing = fs::rename(self.aside(number), self.aside(number + 1));
+            let _missing = fs::rename(self.rotated_path(number), self.rotated_path(number + 1));
         }
-        fs::rename(&self.path, self.aside(1))
+        fs::rename(&self.path, self.rotated_path(1))
     }
 }
 
@@ -65,7 +65,7 @@ impl Write for RotatedFile {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         self.open()?;
         let is_full =
-            self.open.as_ref().is_some_and(|(_, length)| *length > 0 && length + text.len() as u64 > self.size);
+            self.open.as_ref().is_some_and(|(_, length)| *length > 0 && length + text.len() as u64 > self.max_bytes);
         if is_full {
             match self.rotate() {
                 // Somebody else has taken it away.
@@ -100,15 +100,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_set_aside_and_the_oldest_goes() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("logs/x.log");
+    fn rotation_deletes_the_oldest_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("logs/x.log");
         for number in 0..10 {
             // As after a restart of the process each time.
             let mut file = RotatedFile::new(&path, 12, 3);
             file.write_all(format!("line {number}\n").as_bytes()).unwrap();
         }
-        let read = |name: &str| std::fs::read_to_string(folder.path().join("logs").join(name)).ok();
+        let read = |name: &str| std::fs::read_to_string(dir.path().join("logs").join(name)).ok();
         assert_eq!(read("x.log").as_deref(), Some("line 9\n"));
         assert_eq!(read("x.log.1").as_deref(), Some("line 8\n"));
         assert_eq!(read("x.log.2").as_deref(), Some("line 7\n"));

@@ -5,11 +5,11 @@
 #[expect(clippy::disallowed_methods, reason = "this is the door")]
 pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    is_first_ignored(&status)
+    is_sighup_ignored(&status)
 }
 
 /// proc_pid_status(5): a mask in hexadecimal digits, whose lowest bit is signal 1, SIGHUP.
-fn is_first_ignored(status: &str) -> bool {
+fn is_sighup_ignored(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask & 1 == 1)
@@ -21,8 +21,8 @@ mod tests {
 
     #[test]
     fn reads_the_kernels_mask() {
-        assert!(is_first_ignored("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\n"));
-        assert!(!is_first_ignored("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n"));
-        assert!(!is_first_ignored(""));
+        assert!(is_sighup_ignored("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\n"));
+        assert!(!is_sighup_ignored("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n"));
+        assert!(!is_sighup_ignored(""));
     }
 }

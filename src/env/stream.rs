@@ -12,20 +12,20 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 /// Room for one read ahead.
-const AHEAD_BYTES: usize = 256;
+const LOOKAHEAD_BYTES: usize = 256;
 
 /// Both directions. What is written goes out at once, however little it is; but TLS takes bytes also while the socket is full,
 /// and keeps them until the next write or flush.
 #[derive(Debug)]
 pub struct Stream {
-    carrier: Carrier,
+    inner: Inner,
     remote: SocketAddr,
     /// Looked at, and still to be read.
-    ahead: Vec<u8>,
+    lookahead: Vec<u8>,
 }
 
 #[derive(Debug)]
-enum Carrier {
+enum Inner {
     Tcp(TcpStream),
     Tls(Box<TlsStream<Stream>>),
 }
@@ -40,17 +40,17 @@ impl Stream {
     pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
         // Without it small frames wait for the acknowledgement of the one before; a socket that refuses is about to fail.
         let _nodelay = socket.set_nodelay(true);
-        Stream { carrier: Carrier::Tcp(socket), remote, ahead: Vec::new() }
+        Stream { inner: Inner::Tcp(socket), remote, lookahead: Vec::new() }
     }
 
     pub(super) fn encrypted(session: TlsStream<Stream>) -> Stream {
-        Stream { remote: session.get_ref().0.remote, carrier: Carrier::Tls(Box::new(session)), ahead: Vec::new() }
+        Stream { remote: session.get_ref().0.remote, inner: Inner::Tls(Box::new(session)), lookahead: Vec::new() }
     }
 
     fn socket(&self) -> &TcpStream {
-        match &self.carrier {
-            Carrier::Tcp(socket) => socket,
-            Carrier::Tls(session) => session.get_ref().0.socket(),
+        match &self.inner {
+            Inner::Tcp(socket) => socket,
+            Inner::Tls(session) => session.get_ref().0.socket(),
         }
     }
 
@@ -96,31 +96,31 @@ impl Stream {
     /// # Errors
     /// The operating system's, or the peer ends the stream before.
     pub async fn look_ahead(&mut self, count: usize) -> io::Result<&[u8]> {
-        while self.ahead.len() < count {
-            self.ahead.reserve(AHEAD_BYTES);
-            let read = match &mut self.carrier {
-                Carrier::Tcp(socket) => socket.read_buf(&mut self.ahead).await?,
-                Carrier::Tls(session) => session.read_buf(&mut self.ahead).await?,
+        while self.lookahead.len() < count {
+            self.lookahead.reserve(LOOKAHEAD_BYTES);
+            let read = match &mut self.inner {
+                Inner::Tcp(socket) => socket.read_buf(&mut self.lookahead).await?,
+                Inner::Tls(session) => session.read_buf(&mut self.lookahead).await?,
             };
             if read == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(&self.ahead)
+        Ok(&self.lookahead)
     }
 
     /// Drops so many of the bytes that [`look_ahead`](Stream::look_ahead) has shown.
     pub fn skip(&mut self, count: usize) {
-        self.ahead = self.ahead.get(count..).unwrap_or_default().to_vec();
+        self.lookahead = self.lookahead.get(count..).unwrap_or_default().to_vec();
     }
 
     /// Whether it is worth while to have a buffer: something has come, or the end.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &self.carrier {
-            _ if !self.ahead.is_empty() => Poll::Ready(Ok(())),
-            Carrier::Tcp(socket) => socket.poll_read_ready(context),
-            Carrier::Tls(session) => match session.get_ref() {
-                (below, tls) if tls.wants_read() => below.poll_read_ready(context),
+        match &self.inner {
+            _ if !self.lookahead.is_empty() => Poll::Ready(Ok(())),
+            Inner::Tcp(socket) => socket.poll_read_ready(context),
+            Inner::Tls(session) => match session.get_ref() {
+                (underlying, tls) if tls.wants_read() => underlying.poll_read_ready(context),
                 // It has decrypted more than was read; the socket may stay silent.
                 _ => Poll::Ready(Ok(())),
             },
@@ -130,8 +130,8 @@ impl Stream {
     /// Both directions apart, for two tasks or two futures.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
-        match self.carrier {
-            Carrier::Tcp(socket) if self.ahead.is_empty() => {
+        match self.inner {
+            Inner::Tcp(socket) if self.lookahead.is_empty() => {
                 let (reader, writer) = socket.into_split();
                 (Either::Left(reader), Either::Left(writer))
             }
@@ -149,15 +149,15 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.ahead.is_empty() {
-            let count = self.ahead.len().min(buffer.remaining());
-            buffer.put_slice(&self.ahead[..count]);
+        if !self.lookahead.is_empty() {
+            let count = self.lookahead.len().min(buffer.remaining());
+            buffer.put_slice(&self.lookahead[..count]);
             self.skip(count);
             return Poll::Ready(Ok(()));
         }
-        match &mut self.carrier {
-            Carrier::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
-            Carrier::Tls(session) => match Pin::new(session).poll_read(context, buffer) {
+        match &mut self.inner {
+            Inner::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
+            Inner::Tls(session) => match Pin::new(session).poll_read(context, buffer) {
                 // Many clients close without TLS's last word. Frames have lengths, so one that was cut is noticed anyway.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
                 read => read,
@@ -168,9 +168,9 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.carrier {
-            Carrier::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
-            Carrier::Tls(session) => Pin::new(session).poll_write(context, bytes),
+        match &mut self.inner {
+            Inner::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
+            Inner::Tls(session) => Pin::new(session).poll_write(context, bytes),
         }
     }
 
@@ -179,9 +179,9 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.carrier {
-            Carrier::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
-            Carrier::Tls(session) => Pin::new(session).poll_write_vectored(context, slices),
+        match &mut self.inner {
+            Inner::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            Inner::Tls(session) => Pin::new(session).poll_write_vectored(context, slices),
         }
     }
 
@@ -190,16 +190,16 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.carrier {
-            Carrier::Tcp(socket) => Pin::new(socket).poll_flush(context),
-            Carrier::Tls(session) => Pin::new(session).poll_flush(context),
+        match &mut self.inner {
+            Inner::Tcp(socket) => Pin::new(socket).poll_flush(context),
+            Inner::Tls(session) => Pin::new(session).poll_flush(context),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.carrier {
-            Carrier::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
-            Carrier::Tls(session) => Pin::new(session).poll_shutdown(context),
+        match &mut self.inner {
+            Inner::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
+            Inner::Tls(session) => Pin::new(session).poll_shutdown(context),
         }
     }
 }

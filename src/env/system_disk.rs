@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
-use super::disk::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume};
+use super::disk::{DeviceId, Disk, DiskSpace, DirEntry, File, Inodes, LockGuard, OpenMode, Volume};
 
 /// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";
@@ -20,10 +20,10 @@ const LOST_FOUND: &str = "lost+found";
 /// A small file is at most this long; what is longer was not written by a broker.
 const SMALL_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Threads of one [`Disk::read_each`], which end with it.
-const READERS: usize = 16;
+/// Threads of one [`Disk::read_in_parallel`], which end with it.
+const READER_THREADS_MAX: usize = 16;
 /// What makes starting a thread worth while.
-const READS_OF_A_THREAD: usize = 16;
+const READS_PER_THREAD_MIN: usize = 16;
 
 /// Files of this machine.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Disk for SystemDisk {
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    fn open_to_look_up(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+    fn open_for_random_reads(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file = fs::File::open(path)?;
         rustix::fs::fadvise(&file, 0, None, Advice::Random)?;
         Ok(Arc::new(SystemFile { file }))
@@ -74,9 +74,9 @@ impl Disk for SystemDisk {
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
-        let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-        let fresh = sibling(path, ".new");
-        let mut file = fs::File::create(&fresh)?;
+        let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        let temporary = sibling(path, ".new");
+        let mut file = fs::File::create(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
         if let Some(previous) = keep_previous
@@ -88,8 +88,8 @@ impl Disk for SystemDisk {
             fs::hard_link(path, &link)?;
             fs::rename(&link, previous)?;
         }
-        fs::rename(&fresh, path)?;
-        self.sync_dir(folder)
+        fs::rename(&temporary, path)?;
+        self.sync_dir(dir)
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
@@ -112,13 +112,13 @@ impl Disk for SystemDisk {
         fs::create_dir_all(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
-        let folder = match fs::read_dir(path) {
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        let dir = match fs::read_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             other => other?,
         };
         let mut entries = Vec::new();
-        for entry in folder {
+        for entry in dir {
             let entry = entry?;
             // Removed between the listing and the look at it: then it is not there.
             let metadata = match entry.metadata() {
@@ -131,7 +131,7 @@ impl Disk for SystemDisk {
                 continue;
             }
             let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-            entries.push(Entry {
+            entries.push(DirEntry {
                 name,
                 is_dir: metadata.is_dir(),
                 len: metadata.len(),
@@ -142,16 +142,16 @@ impl Disk for SystemDisk {
         Ok(entries)
     }
 
-    fn read_each(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
+    fn read_in_parallel(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
         let next = AtomicUsize::new(0);
         let numbers = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let read_on = || numbers().take_while(|number| *number < count).for_each(read);
+        let read_remaining = || numbers().take_while(|number| *number < count).for_each(read);
         thread::scope(|scope| {
-            for _ in 1..READERS.min(count / READS_OF_A_THREAD) {
+            for _ in 1..READER_THREADS_MAX.min(count / READS_PER_THREAD_MIN) {
                 // With fewer threads it only takes longer.
-                let _started = thread::Builder::new().name("start".to_owned()).spawn_scoped(scope, read_on);
+                let _started = thread::Builder::new().name("start".to_owned()).spawn_scoped(scope, read_remaining);
             }
-            read_on();
+            read_remaining();
         });
     }
 
@@ -166,9 +166,9 @@ impl Disk for SystemDisk {
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>> {
-        let folder = fs::File::open(path)?;
-        let stands_for_files = is_ext4(folder.metadata()?.dev()) && syncfs_tells_all();
-        Ok(Arc::new(SystemVolume { folder, stands_for_files }))
+        let dir = fs::File::open(path)?;
+        let can_replace_file_syncs = is_ext4(dir.metadata()?.dev()) && syncfs_reports_all_errors();
+        Ok(Arc::new(SystemVolume { dir, can_replace_file_syncs }))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -193,40 +193,40 @@ impl Disk for SystemDisk {
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    fn machine_run(&self) -> Option<String> {
+    fn boot_id(&self) -> Option<String> {
         let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         Some(id.trim().to_owned()).filter(|id| !id.is_empty())
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        let folder = FolderLock::take(folder_of(path)?, FlockOperation::NonBlockingLockExclusive)?;
+        let dir = DirLock::acquire(parent_dir(path)?, FlockOperation::NonBlockingLockExclusive)?;
         if !path.exists() {
             fs::File::create(path)?;
         }
-        let held_here = HeldHere::take(path)?;
+        let in_process_lock = InProcessLock::acquire(path)?;
         let mut file = fs::OpenOptions::new().read(true).write(true).open(path)?;
         rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(would_block)?;
         if file.metadata()?.len() == 0 {
             file.write_all(b"lock")?;
         }
-        Ok(Box::new(SystemLock { _file: file.into(), _held_here: held_here, _folder: folder }))
+        Ok(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir }))
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    fn lock_to_read(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
+    fn lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         if !path.exists() {
             return Ok(None);
         }
-        let folder = FolderLock::take(folder_of(path)?, FlockOperation::NonBlockingLockShared)?;
-        let held_here = HeldHere::take(path)?;
+        let dir = DirLock::acquire(parent_dir(path)?, FlockOperation::NonBlockingLockShared)?;
+        let in_process_lock = InProcessLock::acquire(path)?;
         let file = fs::File::open(path)?;
         rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockShared).map_err(would_block)?;
-        Ok(Some(Box::new(SystemLock { _file: file.into(), _held_here: held_here, _folder: folder })))
+        Ok(Some(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir })))
     }
 
-    fn lock_folder(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        Ok(Box::new(FolderLock::take(path, FlockOperation::NonBlockingLockExclusive)?))
+    fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        Ok(Box::new(DirLock::acquire(path, FlockOperation::NonBlockingLockExclusive)?))
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
@@ -277,14 +277,14 @@ impl File for SystemFile {
     }
 
     /// Reads it, which costs ext4 and XFS no access to the device. `POSIX_FADV_WILLNEED` would take small pages, into which a write is no faster.
-    fn will_write(&self, range: std::ops::Range<u64>) {
-        const PIECE_BYTES: usize = 64 << 10;
+    fn prefault(&self, range: std::ops::Range<u64>) {
+        const CHUNK_BYTES: usize = 64 << 10;
         const EXT4: rustix::fs::FsWord = 0xEF53;
         const XFS: rustix::fs::FsWord = 0x5846_5342;
         if rustix::fs::fstatfs(&self.file).is_ok_and(|found| matches!(found.f_type, EXT4 | XFS)) {
-            let mut piece = vec![0; PIECE_BYTES];
+            let mut chunk = vec![0; CHUNK_BYTES];
             let _only_a_hint =
-                range.step_by(PIECE_BYTES).try_for_each(|at| self.file.read_at(&mut piece, at).map(drop));
+                range.step_by(CHUNK_BYTES).try_for_each(|at| self.file.read_at(&mut chunk, at).map(drop));
         }
     }
 
@@ -323,10 +323,10 @@ impl SystemFile {
         let mut done = 0;
         while done < len {
             let step = (len - done).min(zeros.len() as u64);
-            let piece = usize::try_from(step).unwrap_or(zeros.len());
-            self.file.read_exact_at(&mut found[..piece], offset + done)?;
-            if found[..piece] != zeros[..piece] {
-                self.file.write_all_at(&zeros[..piece], offset + done)?;
+            let chunk = usize::try_from(step).unwrap_or(zeros.len());
+            self.file.read_exact_at(&mut found[..chunk], offset + done)?;
+            if found[..chunk] != zeros[..chunk] {
+                self.file.write_all_at(&zeros[..chunk], offset + done)?;
             }
             done += step;
         }
@@ -335,8 +335,8 @@ impl SystemFile {
 }
 
 struct SystemVolume {
-    folder: fs::File,
-    stands_for_files: bool,
+    dir: fs::File,
+    can_replace_file_syncs: bool,
 }
 
 /// `syncfs` of ext4 empties the device's cache. That of ext2 never does, nor XFS's when its journal is clean; Btrfs takes much longer
@@ -350,7 +350,7 @@ fn is_ext4(device: u64) -> bool {
 }
 
 /// Before Linux 5.18 `syncfs` may report success although the journal was not written.
-fn syncfs_tells_all() -> bool {
+fn syncfs_reports_all_errors() -> bool {
     let name = rustix::system::uname();
     let mut numbers = name.release().to_str().unwrap_or_default().split(|c: char| !c.is_ascii_digit());
     let mut number = || numbers.next().and_then(|text| text.parse::<u32>().ok()).unwrap_or(0);
@@ -359,76 +359,76 @@ fn syncfs_tells_all() -> bool {
 
 impl Volume for SystemVolume {
     fn sync(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.folder)?)
+        Ok(rustix::fs::syncfs(&self.dir)?)
     }
 
-    fn stands_for_files(&self) -> bool {
-        self.stands_for_files
+    fn can_replace_file_syncs(&self) -> bool {
+        self.can_replace_file_syncs
     }
 }
 
 struct SystemLock {
     /// Closing the file gives the POSIX lock back; dropped before the entries below.
     _file: OwnedFd,
-    _held_here: HeldHere,
-    _folder: FolderLock,
+    _in_process_lock: InProcessLock,
+    _dir_lock: DirLock,
 }
 
 impl LockGuard for SystemLock {}
 
 /// A lock on the folder itself (`flock`): it belongs to this opening of the folder, so it keeps out this process as well as others, and it is
 /// that of the folder and not of a name. Java does not look at it.
-struct FolderLock {
-    folder: OwnedFd,
+struct DirLock {
+    dir: OwnedFd,
 }
 
-impl Drop for FolderLock {
+impl Drop for DirLock {
     /// Closing is not enough: a child process that another thread is starting shares the opening until its `exec`.
     fn drop(&mut self) {
-        let _closed_anyway = rustix::fs::flock(&self.folder, FlockOperation::Unlock);
+        let _closed_anyway = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
     }
 }
 
-impl LockGuard for FolderLock {}
+impl LockGuard for DirLock {}
 
-impl FolderLock {
+impl DirLock {
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    fn take(folder: &Path, operation: FlockOperation) -> io::Result<FolderLock> {
-        let folder = fs::File::open(folder)?;
-        rustix::fs::flock(&folder, operation).map_err(would_block)?;
-        Ok(FolderLock { folder: folder.into() })
+    fn acquire(dir: &Path, operation: FlockOperation) -> io::Result<DirLock> {
+        let dir = fs::File::open(dir)?;
+        rustix::fs::flock(&dir, operation).map_err(would_block)?;
+        Ok(DirLock { dir: dir.into() })
     }
 }
 
-fn folder_of(path: &Path) -> io::Result<&Path> {
+fn parent_dir(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
 /// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and closing any opening of the file
 /// gives them back: so whoever finds the file here must not even open it. The lock on the folder does not see two folders with one file,
 /// as a copy made of hard links has it.
-static HELD: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
+static LOCKED_FILES: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
-struct HeldHere {
+struct InProcessLock {
     file: (u64, u64),
 }
 
-impl HeldHere {
-    fn take(path: &Path) -> io::Result<HeldHere> {
+impl InProcessLock {
+    fn acquire(path: &Path) -> io::Result<InProcessLock> {
         let found = fs::metadata(path)?;
         let file = (found.dev(), found.ino());
-        let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
         if held.contains(&file) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         held.push(file);
-        Ok(HeldHere { file })
+        Ok(InProcessLock { file })
     }
 }
 
-impl Drop for HeldHere {
+impl Drop for InProcessLock {
     fn drop(&mut self) {
-        HELD.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.file);
+        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.file);
     }
 }
 
@@ -438,10 +438,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_read_once() {
+    fn parallel_read_visits_each_index_once() {
         for count in [0, 1, 1000] {
             let read: Vec<_> = (0..count).map(|_| AtomicUsize::new(0)).collect();
-            SystemDisk.read_each(count, &|number| {
+            SystemDisk.read_in_parallel(count, &|number| {
                 read[number].fetch_add(1, Ordering::Relaxed);
             });
             assert!(read.into_iter().all(|times| times.into_inner() == 1), "{count}");
@@ -449,12 +449,12 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_file_system_is_not_listed() {
-        let folder = tempfile::tempdir().unwrap();
+    fn lost_and_found_is_not_listed() {
+        let dir = tempfile::tempdir().unwrap();
         for name in [LOST_FOUND, "topic"] {
-            fs::create_dir(folder.path().join(name)).unwrap();
+            fs::create_dir(dir.path().join(name)).unwrap();
         }
-        let names: Vec<_> = SystemDisk.list(folder.path()).unwrap().into_iter().map(|entry| entry.name).collect();
+        let names: Vec<_> = SystemDisk.list(dir.path()).unwrap().into_iter().map(|entry| entry.name).collect();
         assert_eq!(names, ["topic"]);
     }
 
@@ -466,18 +466,18 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_free_although_a_child_still_has_its_descriptor() {
-        let folder = tempfile::tempdir().unwrap();
-        let lock = FolderLock::take(folder.path(), FlockOperation::NonBlockingLockExclusive).unwrap();
-        let _inherited = lock.folder.try_clone().unwrap();
+    fn dir_lock_is_released_despite_an_inherited_descriptor() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = DirLock::acquire(dir.path(), FlockOperation::NonBlockingLockExclusive).unwrap();
+        let _inherited = lock.dir.try_clone().unwrap();
         drop(lock);
-        assert!(SystemDisk.lock_folder(folder.path()).is_ok());
+        assert!(SystemDisk.lock_dir(dir.path()).is_ok());
     }
 
     #[test]
-    fn one_store_has_one_owner_by_whatever_name_it_is_reached() {
-        let folder = tempfile::tempdir().unwrap();
-        let [store, link, twin] = ["store", "link", "twin"].map(|name| folder.path().join(name));
+    fn store_lock_is_exclusive_across_symlinks_and_hard_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let [store, link, twin] = ["store", "link", "twin"].map(|name| dir.path().join(name));
         for made in [&store, &twin] {
             fs::create_dir(made).unwrap();
         }
@@ -494,9 +494,9 @@ mod tests {
         assert!(!is_locked(&store.join("lock")));
         drop(SystemDisk.lock(&link.join("lock")).unwrap());
 
-        let held = SystemDisk.lock_folder(&link).unwrap();
-        assert!(SystemDisk.lock_folder(&store).is_err() && SystemDisk.lock_folder(&twin).is_ok());
+        let held = SystemDisk.lock_dir(&link).unwrap();
+        assert!(SystemDisk.lock_dir(&store).is_err() && SystemDisk.lock_dir(&twin).is_ok());
         drop(held);
-        assert!(SystemDisk.lock_folder(&store).is_ok());
+        assert!(SystemDisk.lock_dir(&store).is_ok());
     }
 }

@@ -11,7 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use super::Stream;
 
 /// The type of the record with which every TLS client begins. No plaintext protocol of ours begins so.
-const HANDSHAKE: u8 = 0x16;
+const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
 /// Whom a port takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum CertificateError {
     Unusable(#[from] rustls::Error),
     /// None could be made.
     #[error("cannot make a certificate: {0}")]
-    NotMade(#[from] rcgen::Error),
+    Generation(#[from] rcgen::Error),
 }
 
 /// A chain of certificates with its private key.
@@ -53,8 +53,8 @@ impl Certificate {
     /// # Errors
     /// When the operating system gives no random bytes.
     pub fn self_signed() -> Result<Certificate, CertificateError> {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-        Certificate::new(vec![made.cert.into()], PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into()))
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        Certificate::new(vec![generated.cert.into()], PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into()))
     }
 
     /// Reads a chain, the server's own certificate first, and its key (PKCS #8, PKCS #1 or SEC 1).
@@ -107,7 +107,7 @@ impl Tls {
     /// [`io::ErrorKind::InvalidData`] when the mode does not take this peer or the handshake fails; else the socket's.
     pub async fn accept(&self, mut stream: Stream) -> io::Result<Stream> {
         let refused = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        match (stream.look_ahead(1).await?.starts_with(&[HANDSHAKE]), self.mode) {
+        match (stream.look_ahead(1).await?.starts_with(&[HANDSHAKE_RECORD_TYPE]), self.mode) {
             (true, TlsMode::Disabled) => refused("the client uses TLS, which is disabled on this port"),
             (false, TlsMode::Enforcing) => refused("the client does not use TLS, which is enforced on this port"),
             (false, _) => Ok(stream),

@@ -27,7 +27,7 @@ impl Usage {
     ///
     /// # Errors
     /// There is no such process, or no `/proc` here.
-    pub fn of(pid: u32) -> io::Result<Usage> {
+    pub fn from_pid(pid: u32) -> io::Result<Usage> {
         Usage::read(&format!("/proc/{pid}/stat"))
     }
 
@@ -40,14 +40,14 @@ impl Usage {
     pub fn proportional_bytes(pid: u32) -> io::Result<u64> {
         let path = format!("/proc/{pid}/smaps_rollup");
         let rollup = std::fs::read_to_string(&path)?;
-        proportional(&rollup).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path))
+        parse_pss(&rollup).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path))
     }
 
     /// Whether a process runs no more, also when only its parent has not looked yet.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    pub fn has_ended(pid: u32) -> bool {
-        std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| is_over(&stat))
+    pub fn has_exited(pid: u32) -> bool {
+        std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| is_zombie_or_dead(&stat))
     }
 
     /// Both together.
@@ -65,13 +65,13 @@ impl Usage {
         let stat = std::fs::read_to_string(path)?;
         let tick = rustix::param::clock_ticks_per_second();
         let page = rustix::param::page_size() as u64;
-        parse(&stat, tick, page).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path.to_owned()))
+        parse_usage(&stat, tick, page).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path.to_owned()))
     }
 }
 
 /// What else the kernel says of this process.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Process {
+pub struct ProcessInfo {
     /// When it started, in seconds since 1970.
     pub started: f64,
     /// Bytes of its address space.
@@ -82,36 +82,36 @@ pub struct Process {
     pub open_files_max: Option<u64>,
 }
 
-impl Process {
+impl ProcessInfo {
     /// This process now.
     ///
     /// # Errors
     /// There is no `/proc` here.
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
-    pub fn now() -> io::Result<Process> {
-        let (own, system) = (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
+    pub fn now() -> io::Result<ProcessInfo> {
+        let (process_stat, system_stat) = (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
         let missing = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
         let (started, virtual_bytes) =
-            begun(&own, &system, rustix::param::clock_ticks_per_second()).ok_or_else(missing)?;
+            parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second()).ok_or_else(missing)?;
         // The one that reads the folder is among them.
         let open_files = (std::fs::read_dir("/proc/self/fd")?.count() as u64).saturating_sub(1);
         let open_files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        Ok(Process { started, virtual_bytes, open_files, open_files_max })
+        Ok(ProcessInfo { started, virtual_bytes, open_files, open_files_max })
     }
 }
 
 /// Field 22 is the start in ticks since the system's, which `btime` in /proc/stat has; field 23 the size of the address space.
-fn begun(own: &str, system: &str, ticks_per_second: u64) -> Option<(f64, u64)> {
-    let (_, after_name) = own.rsplit_once(") ")?;
+fn parse_start_and_vsize(process_stat: &str, system_stat: &str, ticks_per_second: u64) -> Option<(f64, u64)> {
+    let (_, after_name) = process_stat.rsplit_once(") ")?;
     let mut fields = after_name.split_ascii_whitespace().skip(22 - 3);
     let ticks: u64 = fields.next()?.parse().ok()?;
-    let booted: u64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
+    let booted: u64 = system_stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
     let since = Duration::from_millis(ticks.saturating_mul(1_000).checked_div(ticks_per_second)?);
     Some(((Duration::from_secs(booted) + since).as_secs_f64(), fields.next()?.parse().ok()?))
 }
 
 /// proc_pid_stat(5): fields 14 and 15 are user and system time, 20 threads, 24 resident pages; the name in field 2 may hold spaces.
-fn parse(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
+fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
@@ -124,12 +124,12 @@ fn parse(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Usage> {
 }
 
 /// proc_pid_stat(5): field 3 is the state, Z of a zombie and X of a dead process.
-fn is_over(stat: &str) -> bool {
+fn is_zombie_or_dead(stat: &str) -> bool {
     stat.rsplit_once(") ").is_none_or(|(_, after_name)| after_name.starts_with(['Z', 'X']))
 }
 
 /// proc(5), smaps_rollup: the line "Pss:" in kB.
-fn proportional(rollup: &str) -> Option<u64> {
+fn parse_pss(rollup: &str) -> Option<u64> {
     let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
     line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -142,24 +142,24 @@ mod tests {
     fn shared_pages_count_with_their_share() {
         let rollup =
             "aaaa-ffff ---p 00000000 00:00 0    [rollup]\nRss:    5000 kB\nPss:    1234 kB\nPss_Dirty:  9 kB\n";
-        assert_eq!(proportional(rollup), Some(1234 * 1024));
-        assert_eq!(proportional("Rss:    5000 kB\n"), None);
+        assert_eq!(parse_pss(rollup), Some(1234 * 1024));
+        assert_eq!(parse_pss("Rss:    5000 kB\n"), None);
     }
 
     #[test]
-    fn reads_the_kernels_line() {
+    fn parses_proc_stat() {
         let line = "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 99 1000000 512 18446744073709551615 1";
         let expected = Usage { cpu: Duration::from_secs(2), resident_bytes: 512 * 4096, threads: 13 };
-        assert_eq!(parse(line, 100, 4096), Some(expected));
-        assert!(!is_over(line) && is_over(&line.replace(") S ", ") Z ")) && is_over(""));
-        assert_eq!(parse("", 100, 4096), None);
+        assert_eq!(parse_usage(line, 100, 4096), Some(expected));
+        assert!(!is_zombie_or_dead(line) && is_zombie_or_dead(&line.replace(") S ", ") Z ")) && is_zombie_or_dead(""));
+        assert_eq!(parse_usage("", 100, 4096), None);
     }
 
     #[test]
-    fn the_start_counts_from_the_systems() {
-        let own = "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 250 1000000 512 18446744073709551615 1";
-        assert_eq!(begun(own, "cpu 1 2\nbtime 1700000000\nprocesses 7\n", 100), Some((1_700_000_002.5, 1_000_000)));
-        assert_eq!(begun(own, "cpu 1 2\n", 100), None);
-        assert!(Process::now().unwrap().open_files > 2);
+    fn start_time_is_relative_to_boot_time() {
+        let process_stat = "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 250 1000000 512 18446744073709551615 1";
+        assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\nbtime 1700000000\nprocesses 7\n", 100), Some((1_700_000_002.5, 1_000_000)));
+        assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\n", 100), None);
+        assert!(ProcessInfo::now().unwrap().open_files > 2);
     }
 }

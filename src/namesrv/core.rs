@@ -21,14 +21,14 @@ use crate::protocol::json;
 use crate::remoting::ConnectionId;
 
 /// Routes kept ready; when there are more, all are forgotten and made anew as they are asked for.
-const ROUTES_MAX: usize = 100_000;
+const ROUTE_CACHE_MAX: usize = 100_000;
 
 /// Silent brokers are not looked for more often.
-const SCAN_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SCAN_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// A successful answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// Header fields.
     pub ext: ExtFields,
     /// Body.
@@ -45,7 +45,7 @@ pub struct Effects {
     /// Brokers to be told about a new lowest id.
     pub pushes: Vec<MinBrokerChanged>,
     /// For the log.
-    pub notes: Vec<String>,
+    pub log_lines: Vec<String>,
 }
 
 /// The NameServer's state.
@@ -54,9 +54,9 @@ pub struct Core {
     table: Table,
     kv: KvConfig,
     settings: Settings,
-    /// Answers to 105 made at `routes_at`; the same topics are asked for by every client every 30 s.
-    routes: HashMap<String, Bytes>,
-    routes_at: u64,
+    /// Answers to 105 made at `route_cache_revision`; the same topics are asked for by every client every 30 s.
+    route_cache: HashMap<String, Bytes>,
+    route_cache_revision: u64,
 }
 
 impl Core {
@@ -64,11 +64,11 @@ impl Core {
     #[must_use]
     pub fn new(settings: Settings, kv: KvConfig, unwritable: BTreeSet<String>, limits: Limits) -> Core {
         Core {
-            table: Table::new(limits).closed_for_writes(unwritable),
+            table: Table::new(limits).with_unwritable(unwritable),
             kv,
             settings,
-            routes: HashMap::new(),
-            routes_at: 0,
+            route_cache: HashMap::new(),
+            route_cache_revision: 0,
         }
     }
 
@@ -86,7 +86,7 @@ impl Core {
 
     /// What a file is to hold.
     #[must_use]
-    pub fn content(&self, file: File) -> Vec<u8> {
+    pub fn file_content(&self, file: File) -> Vec<u8> {
         match file {
             File::KeyValues => json::to_java(&self.kv),
             File::Unwritable => json::to_java(&self.table.unwritable()),
@@ -103,70 +103,70 @@ impl Core {
         connection: ConnectionId,
         now: Duration,
         effects: &mut Effects,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Response, Error> {
         match request {
             Request::Route { topic, zone } => self.route(topic, zone.as_deref()),
             Request::Clusters => {
                 let (broker_addr_table, cluster_addr_table) = self.table.clusters();
-                Ok(Answer::json(&ClusterInfo { broker_addr_table, cluster_addr_table }))
+                Ok(Response::json(&ClusterInfo { broker_addr_table, cluster_addr_table }))
             }
             Request::Broker(request) => self.handle_broker(request, connection, now, effects),
             Request::Topics(request) => Ok(self.handle_topics(request, effects)),
             Request::KeyValue(request) => self.handle_key_value(request, effects),
             Request::UpdateSettings(changes) => {
                 self.settings.update(&changes)?;
-                self.routes.clear();
+                self.route_cache.clear();
                 effects.settings_changed = true;
-                effects.notes.push(format!("settings changed until the next start: {changes:?}"));
-                Ok(Answer::default())
+                effects.log_lines.push(format!("settings changed until the next start: {changes:?}"));
+                Ok(Response::default())
             }
-            Request::Settings => Ok(Answer { body: self.settings.to_properties().into(), ..Answer::default() }),
+            Request::Settings => Ok(Response { body: self.settings.to_properties().into(), ..Response::default() }),
         }
     }
 
     /// A connection closed.
-    pub fn closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
+    pub fn on_connection_closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
         let removed = self.table.close(connection, &self.settings.rules);
-        effects.removed("its connection closed", removed);
+        effects.record_removal("its connection closed", removed);
     }
 
     /// Time has passed.
     pub fn scan(&mut self, now: Duration, effects: &mut Effects) {
         let removed = self.table.expire(now, &self.settings.rules);
-        effects.removed("it was silent too long", removed);
+        effects.record_removal("it was silent too long", removed);
     }
 
     /// How long to wait for the next scan: at most `scanNotActiveBrokerInterval`, and no longer than until the first broker has been
     /// silent too long, so that a slave acts as soon as the timeout of its master allows. Java scans up to 5 s later.
     #[must_use]
-    pub fn scan_pause(&self, now: Duration) -> Duration {
+    pub fn next_scan_delay(&self, now: Duration) -> Duration {
         // A broker is gone after its timeout, not at it.
-        let gone = self.table.next_expiry().map(|expiry| expiry.saturating_sub(now) + Duration::from_millis(1));
+        let until_expiry = self.table.next_expiry().map(|expiry| expiry.saturating_sub(now) + Duration::from_millis(1));
         let interval = self.settings.scan_interval;
-        gone.map_or(interval, |gone| gone.max(SCAN_PAUSE_MIN).min(interval))
+        until_expiry.map_or(interval, |until_expiry| until_expiry.max(SCAN_DELAY_MIN).min(interval))
     }
 
-    fn route(&mut self, topic: String, zone: Option<&str>) -> Result<Answer, Error> {
-        if self.routes_at != self.table.revision() || self.routes.len() >= ROUTES_MAX {
-            self.routes.clear();
-            self.routes_at = self.table.revision();
+    fn route(&mut self, topic: String, zone: Option<&str>) -> Result<Response, Error> {
+        if self.route_cache_revision != self.table.revision() || self.route_cache.len() >= ROUTE_CACHE_MAX {
+            self.route_cache.clear();
+            self.route_cache_revision = self.table.revision();
         }
         if zone.is_none()
-            && let Some(body) = self.routes.get(&topic)
+            && let Some(body) = self.route_cache.get(&topic)
         {
-            return Ok(Answer { body: body.clone(), ..Answer::default() });
+            return Ok(Response { body: body.clone(), ..Response::default() });
         }
         let order = self.settings.rules.order_message.then(|| self.kv.get(ORDER_TOPICS, &topic)).flatten();
         let Some(mut route) = self.table.route(&topic, order, &self.settings.rules) else {
             return Err(Error::NoRoute { topic });
         };
         if let Some(zone) = zone {
-            table::keep_zone(&mut route, zone);
-            return Ok(Answer::json(&route));
+            table::filter_by_zone(&mut route, zone);
+            return Ok(Response::json(&route));
         }
-        let answer = Answer::json(&route);
-        self.routes.insert(topic, answer.body.clone());
-        Ok(answer)
+        let response = Response::json(&route);
+        self.route_cache.insert(topic, response.body.clone());
+        Ok(response)
     }
 
     fn handle_broker(
@@ -175,29 +175,29 @@ impl Core {
         connection: ConnectionId,
         now: Duration,
         effects: &mut Effects,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Response, Error> {
         match request {
             BrokerRequest::Register(registration) => self.register(*registration, connection, now, effects),
             BrokerRequest::Unregister(BrokerAddress { cluster, name, address }) => {
                 let removed = self.table.unregister(&cluster, &name, &address, &self.settings.rules);
-                effects.removed("it unregistered", removed);
-                Ok(Answer::default())
+                effects.record_removal("it unregistered", removed);
+                Ok(Response::default())
             }
             BrokerRequest::QueryVersion(BrokerAddress { cluster, name, address }, version) => {
                 self.table.refresh(&cluster, &name, &address, now);
                 let known = self.table.version(&cluster, &name, &address);
-                let mut answer = known.as_ref().map(Answer::json).unwrap_or_default();
-                header::QueryDataVersionResponse { changed: known != Some(version) }.encode(&mut answer.ext);
-                Ok(answer)
+                let mut response = known.as_ref().map(Response::json).unwrap_or_default();
+                header::QueryDataVersionResponse { changed: known != Some(version) }.encode(&mut response.ext);
+                Ok(response)
             }
             BrokerRequest::Heartbeat(BrokerAddress { cluster, name, address }) => {
                 self.table.refresh(&cluster, &name, &address, now);
-                Ok(Answer::default())
+                Ok(Response::default())
             }
             BrokerRequest::Members { cluster, name } => {
                 let broker_addrs = self.table.members(&name).into_iter().map(|(id, address)| (id.0, address)).collect();
                 let broker_member_group = BrokerMemberGroup { cluster, broker_name: name, broker_addrs };
-                Ok(Answer::json(&BrokerMemberGroupBody { broker_member_group }))
+                Ok(Response::json(&BrokerMemberGroupBody { broker_member_group }))
             }
         }
     }
@@ -208,44 +208,44 @@ impl Core {
         connection: ConnectionId,
         now: Duration,
         effects: &mut Effects,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Response, Error> {
         let broker =
             format!("{} {}:{} at {}", registration.cluster, registration.name, registration.id, registration.address);
         let is_unwritable = self.table.is_unwritable(&registration.name);
         let registered = self.table.register(registration, connection, now, &self.settings.rules)?;
-        if registered.first {
+        if registered.is_new {
             let hint = if is_unwritable { "; it gets no messages until mqadmin addWritePerm" } else { "" };
-            effects.notes.push(format!("broker registered: {broker}{hint}"));
+            effects.log_lines.push(format!("broker registered: {broker}{hint}"));
         }
         if registered.outdated {
             effects
-                .notes
+                .log_lines
                 .push(format!("registration ignored, another broker holds the id with a newer state: {broker}"));
         }
         effects.pushes.extend(registered.notify);
         let order_topics = self.settings.rules.return_order_topics.then(|| self.kv.namespace(ORDER_TOPICS)).flatten();
-        let mut answer = order_topics.map(|table| Answer::json(&KvTable { table: table.clone() })).unwrap_or_default();
+        let mut response = order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
         let (address, ha_address) = registered.master.unzip();
         header::RegisterBrokerResponse { ha_server_address: ha_address.as_deref(), master_address: address.as_deref() }
-            .encode(&mut answer.ext);
-        Ok(answer)
+            .encode(&mut response.ext);
+        Ok(response)
     }
 
-    fn handle_topics(&mut self, request: TopicsRequest, effects: &mut Effects) -> Answer {
+    fn handle_topics(&mut self, request: TopicsRequest, effects: &mut Effects) -> Response {
         match request {
             TopicsRequest::All => topic_list(self.table.topic_names(), None),
-            TopicsRequest::OfCluster(cluster) => topic_list(self.table.topics_of_cluster(&cluster), None),
+            TopicsRequest::ByCluster(cluster) => topic_list(self.table.topics_of_cluster(&cluster), None),
             TopicsRequest::System => {
                 let (topics, broker) = self.table.system_topics();
                 topic_list(topics, broker)
             }
-            TopicsRequest::OfUnits(which) => topic_list(self.table.unit_topics(which), None),
+            TopicsRequest::ByUnit(filter) => topic_list(self.table.unit_topics(filter), None),
             TopicsRequest::Register { topic, queues } => {
                 // Java answers success whatever becomes of it.
                 if let Err(refused) = self.table.register_topic(&topic, &queues) {
-                    effects.notes.push(format!("ignored: {refused}"));
+                    effects.log_lines.push(format!("ignored: {refused}"));
                 }
-                Answer::default()
+                Response::default()
             }
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
@@ -254,77 +254,77 @@ impl Core {
                     self.kv.delete(header::QUEUE_LAYOUTS, &topic);
                     effects.persist = Some(File::KeyValues);
                 }
-                Answer::default()
+                Response::default()
             }
-            TopicsRequest::SetWritePermission { broker, what } => {
+            TopicsRequest::SetWritePermission { broker, permission } => {
                 let was_unwritable = self.table.is_unwritable(&broker);
-                let count = self.table.set_write_permission(&broker, what);
+                let count = self.table.set_write_permission(&broker, permission);
                 if self.table.is_unwritable(&broker) != was_unwritable {
                     effects.persist = Some(File::Unwritable);
                 }
-                effects.notes.push(format!("write permission of {broker}: {what:?}, {count} topics"));
+                effects.log_lines.push(format!("write permission of {broker}: {permission:?}, {count} topics"));
                 let count = i32::try_from(count).unwrap_or(i32::MAX);
-                let mut answer = Answer::default();
-                match what {
+                let mut response = Response::default();
+                match permission {
                     WritePermission::Wipe => {
-                        header::WipeWritePermResponse { wipe_topic_count: count }.encode(&mut answer.ext);
+                        header::WipeWritePermResponse { wipe_topic_count: count }.encode(&mut response.ext);
                     }
                     WritePermission::Add => {
-                        header::AddWritePermResponse { add_topic_count: count }.encode(&mut answer.ext);
+                        header::AddWritePermResponse { add_topic_count: count }.encode(&mut response.ext);
                     }
                 }
-                answer
+                response
             }
         }
     }
 
-    fn handle_key_value(&mut self, request: KeyValueRequest, effects: &mut Effects) -> Result<Answer, Error> {
+    fn handle_key_value(&mut self, request: KeyValueRequest, effects: &mut Effects) -> Result<Response, Error> {
         match request {
             KeyValueRequest::Put { namespace, key, value } => {
                 self.kv.put(&namespace, &key, &value)?;
-                self.routes.clear();
+                self.route_cache.clear();
                 effects.persist = Some(File::KeyValues);
-                Ok(Answer::default())
+                Ok(Response::default())
             }
             KeyValueRequest::Delete { namespace, key } => {
                 self.kv.delete(&namespace, &key);
-                self.routes.clear();
+                self.route_cache.clear();
                 effects.persist = Some(File::KeyValues);
-                Ok(Answer::default())
+                Ok(Response::default())
             }
             KeyValueRequest::Get { namespace, key } => {
                 let Some(value) = self.kv.get(&namespace, &key) else {
                     return Err(Error::NoKey { namespace, key });
                 };
-                let mut answer = Answer::default();
-                header::KvResponse { value: Some(value) }.encode(&mut answer.ext);
-                Ok(answer)
+                let mut response = Response::default();
+                header::KvResponse { value: Some(value) }.encode(&mut response.ext);
+                Ok(response)
             }
             KeyValueRequest::Namespace(namespace) => match self.kv.namespace(&namespace) {
-                Some(table) => Ok(Answer::json(&KvTable { table: table.clone() })),
+                Some(table) => Ok(Response::json(&KvTable { table: table.clone() })),
                 None => Err(Error::NoNamespace { namespace }),
             },
         }
     }
 }
 
-impl Answer {
-    fn json(body: &impl serde::Serialize) -> Answer {
-        Answer { body: json::to_java(body).into(), ..Answer::default() }
+impl Response {
+    fn json(body: &impl serde::Serialize) -> Response {
+        Response { body: json::to_java(body).into(), ..Response::default() }
     }
 }
 
 impl Effects {
-    fn removed(&mut self, why: &str, removed: Removed) {
+    fn record_removal(&mut self, why: &str, removed: Removed) {
         for (identity, address) in removed.brokers {
-            self.notes.push(format!("broker removed, {why}: {identity} at {address}"));
+            self.log_lines.push(format!("broker removed, {why}: {identity} at {address}"));
         }
         self.pushes.extend(removed.notify);
     }
 }
 
-fn topic_list(topic_list: BTreeSet<String>, broker_addr: Option<String>) -> Answer {
-    Answer::json(&TopicList { topic_list, broker_addr })
+fn topic_list(topic_list: BTreeSet<String>, broker_addr: Option<String>) -> Response {
+    Response::json(&TopicList { topic_list, broker_addr })
 }
 
 #[cfg(test)]
@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_comes_when_the_first_broker_will_be_gone() {
+    fn next_scan_is_due_when_the_first_broker_expires() {
         let check = |timeouts: &[u64], now: u64, expected: u64| {
             let mut core = Core::new(Settings::default(), KvConfig::default(), BTreeSet::new(), Limits::default());
             for timeout in timeouts {
@@ -347,7 +347,7 @@ mod tests {
                 let mut effects = Effects::default();
                 core.register(registration, ConnectionId(1), Duration::ZERO, &mut effects).unwrap();
             }
-            assert_eq!(core.scan_pause(Duration::from_millis(now)), Duration::from_millis(expected));
+            assert_eq!(core.next_scan_delay(Duration::from_millis(now)), Duration::from_millis(expected));
         };
         check(&[], 0, 5_000);
         check(&[120_000, 10_000], 1_000, 5_000);

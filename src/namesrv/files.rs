@@ -15,10 +15,10 @@ use crate::env::{Disk, LockGuard};
 use crate::protocol::json;
 
 /// What the second one is told while the first one runs.
-const IN_USE: &str = "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
+const IN_USE_MESSAGE: &str = "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
 
 /// And afterwards.
-const CHANGED: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give it its own \
+const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give it its own \
     with kvConfigPath";
 
 /// One of the files.
@@ -41,19 +41,19 @@ type Contents = [Option<Vec<u8>>; File::ALL.len()];
 pub(super) struct Files {
     key_values: PathBuf,
     disk: Arc<dyn Disk>,
-    held: Mutex<Held>,
+    state: Mutex<LockState>,
 }
 
 #[derive(Default)]
-struct Held {
+struct LockState {
     lock: Option<Box<dyn LockGuard>>,
     /// Without the lock: what they held when they were read.
-    read: Contents,
+    loaded: Contents,
 }
 
 impl Files {
     pub(super) fn new(key_values: PathBuf, disk: Arc<dyn Disk>) -> Files {
-        Files { key_values, disk, held: Mutex::default() }
+        Files { key_values, disk, state: Mutex::default() }
     }
 
     pub(super) fn path(&self, file: File) -> PathBuf {
@@ -65,21 +65,21 @@ impl Files {
 
     /// The key-value configuration and the names that are closed for writes; nothing where there is no file.
     pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
-        let mut held = self.held();
+        let mut state = self.state();
         // Without its folder there is nothing to take away from anybody, and a folder is made only when there is something to keep.
-        if self.key_values.parent().is_none_or(|folder| self.disk.exists(folder)) {
+        if self.key_values.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.lock() {
-                Ok(lock) => held.lock = Some(lock),
+                Ok(lock) => state.lock = Some(lock),
                 Err(error) => {
                     let path = self.key_values.display();
                     tracing::warn!(%path, %error, "changes of the key-value configuration will not be kept");
                 }
             }
         }
-        let unreadable = |reason: String| StartError::KvConfig { path: self.key_values.clone(), reason };
-        let key_values = self.content(File::KeyValues).map_err(|error| unreadable(error.to_string()))?;
-        let known = key_values.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
-        let known = known.map_err(|error| unreadable(error.to_string()))?;
+        let read_error = |reason: String| StartError::KvConfig { path: self.key_values.clone(), reason };
+        let key_values = self.content(File::KeyValues).map_err(|error| read_error(error.to_string()))?;
+        let kv_config = key_values.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
+        let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
         // A broker that gets messages too early is no reason to find none at all.
         let unwritable = self.content(File::Unwritable).unwrap_or_else(|error| {
             self.warn_unwritable(&error);
@@ -90,43 +90,43 @@ impl Files {
             self.warn_unwritable(&error);
             BTreeSet::new()
         });
-        if held.lock.is_none() {
-            held.read = [key_values, unwritable];
+        if state.lock.is_none() {
+            state.loaded = [key_values, unwritable];
         }
-        Ok((known, names))
+        Ok((kv_config, names))
     }
 
     /// The previous key-value configuration stays as `.bak`, as Java's `MixAll.string2File` leaves it.
     pub(super) fn replace(&self, file: File, content: &[u8]) -> io::Result<()> {
-        if let Some(folder) = self.key_values.parent() {
-            self.disk.create_dir(folder)?;
+        if let Some(dir) = self.key_values.parent() {
+            self.disk.create_dir(dir)?;
         }
-        self.take()?;
+        self.acquire()?;
         let path = self.path(file);
         let backup = (file == File::KeyValues).then(|| path.with_added_extension("bak"));
         self.disk.replace(&path, content, backup.as_deref())
     }
 
     /// Makes the files this NameServer's if they are not yet.
-    fn take(&self) -> io::Result<()> {
-        let mut held = self.held();
-        if held.lock.is_some() {
+    fn acquire(&self) -> io::Result<()> {
+        let mut state = self.state();
+        if state.lock.is_some() {
             return Ok(());
         }
         let lock = self.lock()?;
-        for (file, read) in File::ALL.into_iter().zip(&held.read) {
+        for (file, read) in File::ALL.into_iter().zip(&state.loaded) {
             if self.content(file)? != *read {
-                return Err(io::Error::other(CHANGED));
+                return Err(io::Error::other(CHANGED_MESSAGE));
             }
         }
-        *held = Held { lock: Some(lock), read: Contents::default() };
+        *state = LockState { lock: Some(lock), loaded: Contents::default() };
         Ok(())
     }
 
     fn lock(&self) -> io::Result<Box<dyn LockGuard>> {
         let lock = self.disk.lock(&self.key_values.with_added_extension("lock"));
         lock.map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE),
+            io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE_MESSAGE),
             _ => error,
         })
     }
@@ -144,7 +144,7 @@ impl Files {
         tracing::warn!(path = %path.display(), %error, "brokers may get messages again that mqadmin wipeWritePerm has closed");
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, LockState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -24,6 +24,6 @@ mod settings;
 mod table;
 
 pub use error::{Error, StartError};
-pub use service::{Handle, Numbers, Options, start};
+pub use service::{Handle, RouteCounts, Options, start};
 pub use settings::Settings;
 pub use table::{Limits, Rules};

@@ -16,15 +16,15 @@ use crate::remoting::{Client, Transport};
 /// Changes that may wait; more are dropped with a log line.
 const WAITING_MAX: usize = 256;
 /// Java gives each push 300 ms.
-const PATIENCE: Duration = Duration::from_millis(300);
+const PUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) struct Pusher {
-    waiting: Sender<MinBrokerChanged>,
+    queue: Sender<MinBrokerChanged>,
 }
 
 impl Pusher {
     pub(super) fn push(&self, change: MinBrokerChanged) {
-        if let Err(error) = self.waiting.try_send(change) {
+        if let Err(error) = self.queue.try_send(change) {
             tracing::warn!(%error, "brokers are not told about their group's new lowest id");
         }
     }
@@ -33,9 +33,9 @@ impl Pusher {
 /// Starts the task that pushes; it ends with `tasks`.
 pub(super) fn start(env: &Env, transport: &Arc<Transport>, tasks: &Tasks, owner: &Arc<str>) -> Pusher {
     let client = Client::new(owner, transport, Arc::clone(&env.clock), tasks, None);
-    let (waiting, changes) = mailbox::bounded(WAITING_MAX);
+    let (queue, changes) = mailbox::bounded(WAITING_MAX);
     tasks.spawn(TaskKind::NameServer, owner, run(client, changes, tasks.clone()));
-    Pusher { waiting }
+    Pusher { queue }
 }
 
 async fn run(client: Client, mut changes: Receiver<MinBrokerChanged>, tasks: Tasks) {
@@ -48,7 +48,7 @@ async fn run(client: Client, mut changes: Receiver<MinBrokerChanged>, tasks: Tas
         };
         let Some(change) = change else { return };
         for address in &change.to {
-            let sent = tokio::time::timeout(PATIENCE, client.oneway(address, command(&change))).await;
+            let sent = tokio::time::timeout(PUSH_TIMEOUT, client.oneway(address, command(&change))).await;
             match sent {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(%address, %error, "broker not told about its group's new lowest id"),

@@ -72,11 +72,11 @@ pub enum TopicsRequest {
     /// 206.
     All,
     /// 224.
-    OfCluster(String),
+    ByCluster(String),
     /// 304.
     System,
     /// 311, 312, 313.
-    OfUnits(UnitTopics),
+    ByUnit(UnitTopics),
     /// 217.
     Register {
         /// The topic.
@@ -96,7 +96,7 @@ pub enum TopicsRequest {
         /// Broker name.
         broker: String,
         /// What to do.
-        what: WritePermission,
+        permission: WritePermission,
     },
 }
 
@@ -196,11 +196,11 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
     Ok(Some(match command.code {
         code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => TopicsRequest::All,
         code::GET_SYSTEM_TOPIC_LIST_FROM_NS => TopicsRequest::System,
-        code::GET_UNIT_TOPIC_LIST => TopicsRequest::OfUnits(UnitTopics::Unit),
-        code::GET_HAS_UNIT_SUB_TOPIC_LIST => TopicsRequest::OfUnits(UnitTopics::Subscribed),
-        code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => TopicsRequest::OfUnits(UnitTopics::SubscribedOutside),
+        code::GET_UNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::Unit),
+        code::GET_HAS_UNIT_SUB_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::Subscribed),
+        code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => TopicsRequest::ByUnit(UnitTopics::SubscribedNonUnit),
         code::GET_TOPICS_BY_CLUSTER => {
-            TopicsRequest::OfCluster(header::TopicsByClusterRequest::decode(ext)?.cluster.to_owned())
+            TopicsRequest::ByCluster(header::TopicsByClusterRequest::decode(ext)?.cluster.to_owned())
         }
         code::REGISTER_TOPIC_IN_NAMESRV => {
             let topic = TopicRequest::decode(ext)?.topic.to_owned();
@@ -221,7 +221,7 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
 /// A request about the key-value configuration, if it is one.
 fn parse_key_value(command: &Command) -> Result<Option<KeyValueRequest>, Error> {
     let ext = &command.ext;
-    let place = || header::KvRequest::decode(ext).map(|header| (header.namespace.to_owned(), header.key.to_owned()));
+    let namespace_and_key = || header::KvRequest::decode(ext).map(|header| (header.namespace.to_owned(), header.key.to_owned()));
     Ok(Some(match command.code {
         code::PUT_KV_CONFIG => {
             let header = header::PutKvRequest::decode(ext)?;
@@ -232,11 +232,11 @@ fn parse_key_value(command: &Command) -> Result<Option<KeyValueRequest>, Error> 
             }
         }
         code::GET_KV_CONFIG => {
-            let (namespace, key) = place()?;
+            let (namespace, key) = namespace_and_key()?;
             KeyValueRequest::Get { namespace, key }
         }
         code::DELETE_KV_CONFIG => {
-            let (namespace, key) = place()?;
+            let (namespace, key) = namespace_and_key()?;
             KeyValueRequest::Delete { namespace, key }
         }
         code::GET_KVLIST_BY_NAMESPACE => {
@@ -262,9 +262,9 @@ fn broker(command: &Command) -> Result<BrokerAddress, Error> {
     })
 }
 
-fn write_permission(command: &Command, what: WritePermission) -> Result<TopicsRequest, Error> {
+fn write_permission(command: &Command, permission: WritePermission) -> Result<TopicsRequest, Error> {
     let broker = header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned();
-    Ok(TopicsRequest::SetWritePermission { broker, what })
+    Ok(TopicsRequest::SetWritePermission { broker, permission })
 }
 
 fn parse_registration(command: &Command) -> Result<Registration, Error> {

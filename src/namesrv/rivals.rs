@@ -25,28 +25,28 @@ use crate::protocol::json;
 use crate::remoting::{CallError, Client, PushError};
 
 /// How long a master may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Of two that began within this time neither has served for long: enough for a machine that is slow to start and a recovery, too short for a master
 /// that took over, or was restored, to be put out by the one before it.
-const ABOUT_THE_SAME_TIME: Duration = Duration::from_hours(1);
+const SIMILAR_UPTIME: Duration = Duration::from_hours(1);
 
 /// What is to become of a registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ConflictDecision {
     /// There is no master at the other address any more.
-    Alone,
+    HolderGone,
     /// Both live, and it counts.
-    First(Reason),
+    RegistrantWins(Reason),
     /// Both live, and the other one counts.
-    Second {
+    HolderWins {
         /// Why.
         reason: Reason,
         /// Its log is longer, too: this one must not have the name when it goes, or messages are out of sight.
-        has_less: bool,
+        has_shorter_log: bool,
     },
     /// One of them does not answer. It is there, perhaps its disk hangs.
-    Open,
+    Undecided,
 }
 
 /// Why one of them counts.
@@ -69,89 +69,89 @@ impl std::fmt::Display for Reason {
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Missing {
+enum QueryError {
     /// Nobody takes connections there.
-    Gone,
+    Unreachable,
     /// Somebody does, and says nothing.
-    Silent,
+    Unresponsive,
 }
 
 /// What a master says of itself, as far as it does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Facts {
-    runs: Option<Duration>,
+struct MasterStats {
+    uptime: Option<Duration>,
     log_end: Option<u64>,
 }
 
 /// Asks both masters.
-pub(super) async fn judge(client: &Client, registrant: &str, holder: &str) -> Verdict {
+pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> ConflictDecision {
     match is_master(client, registrant, holder).await {
         Ok(true) => {}
-        Ok(false) | Err(Missing::Gone) => return Verdict::Alone,
-        Err(Missing::Silent) => return Verdict::Open,
+        Ok(false) | Err(QueryError::Unreachable) => return ConflictDecision::HolderGone,
+        Err(QueryError::Unresponsive) => return ConflictDecision::Undecided,
     }
-    match tokio::join!(facts(client, registrant), facts(client, holder)) {
-        (Err(Missing::Silent), _) | (_, Err(_)) => Verdict::Open,
+    match tokio::join!(master_stats(client, registrant), master_stats(client, holder)) {
+        (Err(QueryError::Unresponsive), _) | (_, Err(_)) => ConflictDecision::Undecided,
         // At the address that clients are to get.
-        (Err(Missing::Gone), _) => Verdict::Second { reason: Reason::Time, has_less: false },
+        (Err(QueryError::Unreachable), _) => ConflictDecision::HolderWins { reason: Reason::Time, has_shorter_log: false },
         (Ok(new), Ok(old)) => compare((registrant, new), (holder, old)),
     }
 }
 
 /// Whoever does not say how long it has been running does not take the place of another one. What is equal is told apart by address, so that all NameServers
 /// decide alike.
-fn compare((registrant, new): (&str, Facts), (holder, old): (&str, Facts)) -> Verdict {
-    let logs = new.log_end.zip(old.log_end).map_or(Ordering::Equal, |(new, old)| new.cmp(&old));
-    let second = |reason| Verdict::Second { reason, has_less: logs == Ordering::Less };
-    let (Some(new_runs), Some(old_runs)) = (new.runs, old.runs) else { return second(Reason::Time) };
-    let (order, reason) = match logs {
-        Ordering::Less | Ordering::Greater if new_runs.abs_diff(old_runs) < ABOUT_THE_SAME_TIME => (logs, Reason::Log),
-        _ => (new_runs.cmp(&old_runs).then_with(|| holder.cmp(registrant)), Reason::Time),
+fn compare((registrant, new): (&str, MasterStats), (holder, old): (&str, MasterStats)) -> ConflictDecision {
+    let log_order = new.log_end.zip(old.log_end).map_or(Ordering::Equal, |(new, old)| new.cmp(&old));
+    let holder_wins = |reason| ConflictDecision::HolderWins { reason, has_shorter_log: log_order == Ordering::Less };
+    let (Some(new_uptime), Some(old_uptime)) = (new.uptime, old.uptime) else { return holder_wins(Reason::Time) };
+    let (order, reason) = match log_order {
+        Ordering::Less | Ordering::Greater if new_uptime.abs_diff(old_uptime) < SIMILAR_UPTIME => (log_order, Reason::Log),
+        _ => (new_uptime.cmp(&old_uptime).then_with(|| holder.cmp(registrant)), Reason::Time),
     };
     match order {
-        Ordering::Greater => Verdict::First(reason),
-        Ordering::Less | Ordering::Equal => second(reason),
+        Ordering::Greater => ConflictDecision::RegistrantWins(reason),
+        Ordering::Less | Ordering::Equal => holder_wins(reason),
     }
 }
 
 /// Whether a master other than the registrant answers there. Brokers before 5.0 do not know the question, but whoever answers lives.
-async fn is_master(client: &Client, registrant: &str, holder: &str) -> Result<bool, Missing> {
-    let answer = ask(client, holder, request::EXCHANGE_BROKER_HA_INFO).await?;
-    if answer.code != response::SUCCESS {
+async fn is_master(client: &Client, registrant: &str, holder: &str) -> Result<bool, QueryError> {
+    let reply = query(client, holder, request::EXCHANGE_BROKER_HA_INFO).await?;
+    if reply.code != response::SUCCESS {
         return Ok(true);
     }
-    let found = ExchangeHaInfo::decode(&answer.ext).ok().and_then(|info| info.master_address.map(str::to_owned));
+    let found = ExchangeHaInfo::decode(&reply.ext).ok().and_then(|info| info.master_address.map(str::to_owned));
     Ok(found.is_some_and(|address| address != registrant))
 }
 
-async fn facts(client: &Client, broker: &str) -> Result<Facts, Missing> {
-    let answer = ask(client, broker, request::GET_BROKER_RUNTIME_INFO).await?;
-    if answer.code != response::SUCCESS {
-        return Ok(Facts::default());
+async fn master_stats(client: &Client, broker: &str) -> Result<MasterStats, QueryError> {
+    let reply = query(client, broker, request::GET_BROKER_RUNTIME_INFO).await?;
+    if reply.code != response::SUCCESS {
+        return Ok(MasterStats::default());
     }
-    let KvTable { table } = json::from_java(&answer.body.to_bytes()).unwrap_or_default();
+    let KvTable { table } = json::from_java(&reply.body.to_bytes()).unwrap_or_default();
     let log_end = table.get("commitLogMaxOffset").and_then(|end| end.parse().ok());
-    Ok(Facts { runs: table.get("runtime").and_then(|text| running_time(text)), log_end })
+    Ok(MasterStats { uptime: table.get("runtime").and_then(|text| parse_uptime(text)), log_end })
 }
 
-async fn ask(client: &Client, address: &str, code: i32) -> Result<Command, Missing> {
-    let question = || Command { code, ..Command::default() };
-    let answer = match client.call(address, question(), PATIENCE).await {
+async fn query(client: &Client, address: &str, code: i32) -> Result<Command, QueryError> {
+    let request = || Command { code, ..Command::default() };
+    let reply = match client.call(address, request(), QUERY_TIMEOUT).await {
         // An idle connection may end at any time. Whether somebody is there, a new one tells.
         Err(CallError::Closed(_) | CallError::Push(PushError::Closed(_))) => {
-            client.call(address, question(), PATIENCE).await
+            client.call(address, request(), QUERY_TIMEOUT).await
         }
-        answer => answer,
+        reply => reply,
     };
-    answer.map_err(|error| match error {
+    reply.map_err(|error| match error {
         // Also without a word: a process that hangs does not keep its system from taking connections, and a machine without power takes none.
-        CallError::Connect { .. } | CallError::Closed(_) | CallError::Push(PushError::Closed(_)) => Missing::Gone,
-        CallError::Timeout { .. } | CallError::TooManyCalls { .. } | CallError::Push(_) => Missing::Silent,
+        CallError::Connect { .. } | CallError::Closed(_) | CallError::Push(PushError::Closed(_)) => QueryError::Unreachable,
+        CallError::Timeout { .. } | CallError::TooManyCalls { .. } | CallError::Push(_) => QueryError::Unresponsive,
     })
 }
 
 /// `[ 1 days, 2 hours, 3 minutes, 4 seconds ]` (Java: `StoreStatsService.getFormatRuntime`).
-fn running_time(text: &str) -> Option<Duration> {
+fn parse_uptime(text: &str) -> Option<Duration> {
     let numbers: Vec<u64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [days, hours, minutes, seconds] = numbers[..] else { return None };
     Some(Duration::from_secs(((days * 24 + hours) * 60 + minutes) * 60 + seconds))
@@ -167,27 +167,27 @@ mod tests {
 
     /// Whether the first one counts, and why, whichever of the two holds the name; the addresses are in their order.
     fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), expected: bool, reason: Reason) {
-        let facts = |(runs, log_end): (&str, _)| Facts { runs: running_time(runs), log_end };
-        let (one, other) = (("h1:1", facts(one)), ("h2:1", facts(other)));
-        let has_less =
-            |one: Facts, other: Facts| one.log_end.zip(other.log_end).is_some_and(|(one, other)| one < other);
-        let second =
-            |one: (&str, Facts), other: (&str, Facts)| Verdict::Second { reason, has_less: has_less(one.1, other.1) };
-        let verdicts = match expected {
-            true => (Verdict::First(reason), second(other, one)),
-            false => (second(one, other), Verdict::First(reason)),
+        let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
+        let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));
+        let has_shorter_log =
+            |one: MasterStats, other: MasterStats| one.log_end.zip(other.log_end).is_some_and(|(one, other)| one < other);
+        let holder_wins =
+            |one: (&str, MasterStats), other: (&str, MasterStats)| ConflictDecision::HolderWins { reason, has_shorter_log: has_shorter_log(one.1, other.1) };
+        let decisions = match expected {
+            true => (ConflictDecision::RegistrantWins(reason), holder_wins(other, one)),
+            false => (holder_wins(one, other), ConflictDecision::RegistrantWins(reason)),
         };
-        assert_eq!((compare(one, other), compare(other, one)), verdicts);
+        assert_eq!((compare(one, other), compare(other, one)), decisions);
     }
 
     #[test]
-    fn the_one_that_has_long_been_running_counts_whatever_is_in_the_logs() {
+    fn much_longer_uptime_wins_regardless_of_log_length() {
         check((DAY, Some(5)), (MINUTE, Some(900)), true, Reason::Time);
         check((MINUTE, Some(900)), (DAY, Some(5)), false, Reason::Time);
     }
 
     #[test]
-    fn of_two_that_began_about_the_same_time_the_longer_log_counts() {
+    fn longer_log_wins_when_uptimes_are_similar() {
         check((MINUTE, Some(500)), (SECOND, Some(900)), false, Reason::Log);
         check((SECOND, Some(900)), (MINUTE, Some(500)), true, Reason::Log);
         check((MINUTE, Some(500)), (SECOND, Some(500)), true, Reason::Time);
@@ -196,10 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_say_how_long_it_runs_stays_where_it_is() {
-        let (silent, known) = (Facts::default(), Facts { runs: running_time(DAY), log_end: Some(500) });
-        for (new, old) in [(silent, known), (known, silent)] {
-            let expected = Verdict::Second { reason: Reason::Time, has_less: false };
+    fn holder_wins_when_an_uptime_is_unknown() {
+        let (unknown, known) = (MasterStats::default(), MasterStats { uptime: parse_uptime(DAY), log_end: Some(500) });
+        for (new, old) in [(unknown, known), (known, unknown)] {
+            let expected = ConflictDecision::HolderWins { reason: Reason::Time, has_shorter_log: false };
             assert_eq!(compare(("h1:1", new), ("h2:1", old)), expected);
         }
     }

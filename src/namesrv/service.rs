@@ -10,17 +10,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::core::{Answer, Core, Effects};
+use super::core::{Response, Core, Effects};
 use super::files::{File, Files};
 use super::push::{self, Pusher};
 use super::request::{self, BrokerRequest};
-use super::rivals::{self, Verdict};
+use super::rivals::{self, ConflictDecision};
 use super::settings::Settings;
 use super::table::{Limits, MinBrokerChanged, Registration, Rules};
 use super::{Error, StartError};
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender, TrySendError};
-use crate::env::{Env, Full, Share, TaskKind, Tasks};
+use crate::env::{Env, PoolFull, PoolShare, TaskKind, Tasks};
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::{RegisterBrokerResponse, SecondMasterResponse};
@@ -35,7 +35,7 @@ const BATCH_MAX: usize = 256;
 const WRITES_MAX: usize = 1;
 
 /// Registrations of masters whose names have another one, that may be looked into at once; further ones are answered with SYSTEM_BUSY.
-const RIVALS_MAX: usize = 64;
+const DUPLICATE_CHECKS_MAX: usize = 64;
 
 /// How a NameServer is started.
 #[derive(Clone, Debug)]
@@ -74,15 +74,15 @@ impl From<&config::Namesrv> for Options {
 /// The door to a running NameServer; serves any number of ports.
 #[derive(Clone)]
 pub struct Handle {
-    mailbox: Sender<Arrived>,
-    closed: Arc<Closed>,
-    known: Arc<Known>,
+    mailbox: Sender<QueuedRequest>,
+    closed: Arc<ClosedConnections>,
+    counts: Arc<SharedCounts>,
     tasks: Tasks,
 }
 
 /// What a NameServer knows, in numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct RouteCounts {
     /// Registered brokers.
     pub brokers: usize,
     /// Known topics.
@@ -90,29 +90,29 @@ pub struct Numbers {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct SharedCounts {
     brokers: AtomicUsize,
     topics: AtomicUsize,
 }
 
 /// Connections that ended. Not in the mailbox, which may be full: a close that is lost would keep dead brokers for 120 s.
 #[derive(Debug, Default)]
-struct Closed {
+struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
     added: Notify,
 }
 
-struct Arrived {
+struct QueuedRequest {
     request: request::Request,
     reply: ReplySlot,
     connection: Connection,
 }
 
 /// A registration of a master whose name has one already, and what came of asking both.
-struct Judged {
-    arrived: Arrived,
+struct DuplicateCheck {
+    queued: QueuedRequest,
     holder: String,
-    verdict: Verdict,
+    decision: ConflictDecision,
 }
 
 /// Reads the key-value configuration and starts the owner task. The port is bound by whoever starts the process.
@@ -122,34 +122,34 @@ struct Judged {
 pub async fn start(options: Options, env: &Env, transport: &Arc<Transport>) -> Result<Handle, StartError> {
     let share = env.pool.share(1, WRITES_MAX);
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
-    let found = Arc::clone(&files);
-    let unread = |full: Full| StartError::KvConfig { path: files.path(File::KeyValues), reason: full.to_string() };
-    let (kv, unwritable) = share.run(move || found.read()).await.map_err(unread)??;
+    let task_files = Arc::clone(&files);
+    let pool_error = |full: PoolFull| StartError::KvConfig { path: files.path(File::KeyValues), reason: full.to_string() };
+    let (kv, unwritable) = share.run(move || task_files.read()).await.map_err(pool_error)??;
     let tasks = env.tasks.child();
-    let (mailbox, arrivals) = mailbox::bounded(WAITING_MAX);
-    let closed = Arc::new(Closed::default());
-    let known = Arc::new(Known::default());
+    let (mailbox, requests) = mailbox::bounded(WAITING_MAX);
+    let closed = Arc::new(ClosedConnections::default());
+    let counts = Arc::new(SharedCounts::default());
     let owner: Arc<str> = "namesrv".into();
-    let (judge, judged) = mailbox::bounded(RIVALS_MAX);
-    let owner_task = Owner {
+    let (check_sender, finished_checks) = mailbox::bounded(DUPLICATE_CHECKS_MAX);
+    let task = NameServerTask {
         scan: scan_interval(options.settings.scan_interval),
         core: Core::new(options.settings, kv, unwritable, options.limits),
         env: env.clone(),
         share,
         files,
-        arrivals,
+        requests,
         closed: Arc::clone(&closed),
-        known: Arc::clone(&known),
+        counts: Arc::clone(&counts),
         pusher: push::start(env, transport, &tasks, &owner),
         client: Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, None),
-        judging: 0,
-        judge,
-        judged,
+        pending_checks: 0,
+        check_sender,
+        finished_checks,
         unwritten: Vec::new(),
         writing: None,
     };
-    tasks.spawn(TaskKind::NameServer, &owner, owner_task.run(tasks.clone()));
-    Ok(Handle { mailbox, closed, known, tasks })
+    tasks.spawn(TaskKind::NameServer, &owner, task.run(tasks.clone()));
+    Ok(Handle { mailbox, closed, counts, tasks })
 }
 
 impl Handle {
@@ -167,10 +167,10 @@ impl Handle {
 
     /// Brokers and topics known now.
     #[must_use]
-    pub fn numbers(&self) -> Numbers {
-        Numbers {
-            brokers: self.known.brokers.load(Ordering::Relaxed),
-            topics: self.known.topics.load(Ordering::Relaxed),
+    pub fn route_counts(&self) -> RouteCounts {
+        RouteCounts {
+            brokers: self.counts.brokers.load(Ordering::Relaxed),
+            topics: self.counts.topics.load(Ordering::Relaxed),
         }
     }
 }
@@ -181,13 +181,13 @@ impl Service for Handle {
             Ok(request) => request,
             Err(error) => {
                 tracing::debug!(remote = %connection.remote(), code = command.code, %error, "request refused");
-                return reply.answer(refusal(&error));
+                return reply.respond(error_response(&error));
             }
         };
-        match self.mailbox.try_send(Arrived { request, reply, connection }) {
+        match self.mailbox.try_send(QueuedRequest { request, reply, connection }) {
             Ok(()) => {}
-            Err(TrySendError::Full(arrived)) => arrived.reply.answer(refusal(&Error::Busy { limit: WAITING_MAX })),
-            Err(TrySendError::Closed(arrived)) => arrived.reply.answer(refusal(&Error::Stopped)),
+            Err(TrySendError::Full(queued)) => queued.reply.respond(error_response(&Error::Busy { limit: WAITING_MAX })),
+            Err(TrySendError::Closed(queued)) => queued.reply.respond(error_response(&Error::Stopped)),
         }
     }
 
@@ -197,39 +197,39 @@ impl Service for Handle {
     }
 }
 
-type Write = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type WriteFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// A request that is answered when its change is on disk.
-struct Waiting {
+struct PendingResponse {
     file: File,
     reply: ReplySlot,
-    answer: Answer,
+    response: Response,
     /// Whether the request fails if the file cannot be written.
     needs_disk: bool,
 }
 
-struct Owner {
+struct NameServerTask {
     core: Core,
     env: Env,
-    share: Share,
+    share: PoolShare,
     files: Arc<Files>,
-    arrivals: Receiver<Arrived>,
-    closed: Arc<Closed>,
-    known: Arc<Known>,
+    requests: Receiver<QueuedRequest>,
+    closed: Arc<ClosedConnections>,
+    counts: Arc<SharedCounts>,
     pusher: Pusher,
     client: Client,
     /// Registrations that wait for a verdict.
-    judging: usize,
-    judge: Sender<Judged>,
-    judged: Receiver<Judged>,
+    pending_checks: usize,
+    check_sender: Sender<DuplicateCheck>,
+    finished_checks: Receiver<DuplicateCheck>,
     scan: Interval,
     /// Their files are to be written.
-    unwritten: Vec<Waiting>,
+    unwritten: Vec<PendingResponse>,
     /// The write under way and who waits for it.
-    writing: Option<(Write, Vec<Waiting>)>,
+    writing: Option<(WriteFuture, Vec<PendingResponse>)>,
 }
 
-impl Owner {
+impl NameServerTask {
     async fn run(mut self, tasks: Tasks) {
         let cancelled = tasks.cancelled();
         tokio::pin!(cancelled);
@@ -238,77 +238,77 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                outcome = written(&mut self.writing) => self.end_write(&outcome),
+                outcome = write_finished(&mut self.writing) => self.end_write(&outcome),
                 () = closed.added.notified() => self.handle_closed(),
                 _ = self.scan.tick() => self.scan(),
-                Some(judged) = self.judged.recv() => self.conclude(judged),
-                arrived = self.arrivals.recv() => match arrived {
+                Some(judged) = self.finished_checks.recv() => self.finish_duplicate_check(judged),
+                arrived = self.requests.recv() => match arrived {
                     Some(arrived) => self.handle_batch(arrived),
                     None => break,
                 },
             }
             let table = self.core.table();
-            self.known.brokers.store(table.brokers(), Ordering::Relaxed);
-            self.known.topics.store(table.topic_count(), Ordering::Relaxed);
+            self.counts.brokers.store(table.broker_count(), Ordering::Relaxed);
+            self.counts.topics.store(table.topic_count(), Ordering::Relaxed);
         }
         while self.writing.is_some() {
-            let outcome = written(&mut self.writing).await;
+            let outcome = write_finished(&mut self.writing).await;
             self.end_write(&outcome);
         }
     }
 
-    fn handle_batch(&mut self, first: Arrived) {
+    fn handle_batch(&mut self, first: QueuedRequest) {
         let mut next = Some(first);
         for _ in 0..BATCH_MAX {
-            let Some(arrived) = next else { return };
-            self.handle(arrived);
-            next = self.arrivals.try_recv().ok();
+            let Some(queued) = next else { return };
+            self.handle(queued);
+            next = self.requests.try_recv().ok();
         }
-        if let Some(arrived) = next {
-            self.handle(arrived);
+        if let Some(queued) = next {
+            self.handle(queued);
         }
     }
 
-    fn handle(&mut self, arrived: Arrived) {
-        let rival = registration(&arrived).and_then(|registration| self.core.table().rival(registration));
-        match rival.map(str::to_owned) {
-            Some(holder) => self.look_into(arrived, holder),
-            None => self.carry(arrived),
+    fn handle(&mut self, queued: QueuedRequest) {
+        let existing_master = registration(&queued).and_then(|registration| self.core.table().conflicting_master(registration));
+        match existing_master.map(str::to_owned) {
+            Some(holder) => self.check_duplicate_master(queued, holder),
+            None => self.process(queued),
         }
     }
 
     /// A master's name has one at another address: both are asked, and nobody else waits for that.
-    fn look_into(&mut self, arrived: Arrived, holder: String) {
-        if self.judging >= RIVALS_MAX {
-            return arrived.reply.answer(refusal(&Error::Busy { limit: RIVALS_MAX }));
+    fn check_duplicate_master(&mut self, queued: QueuedRequest, holder: String) {
+        if self.pending_checks >= DUPLICATE_CHECKS_MAX {
+            return queued.reply.respond(error_response(&Error::Busy { limit: DUPLICATE_CHECKS_MAX }));
         }
-        let Some(address) = registration(&arrived).map(|registration| registration.address.clone()) else { return };
-        self.judging += 1;
-        let (client, judge) = (self.client.clone(), self.judge.clone());
+        let Some(address) = registration(&queued).map(|registration| registration.address.clone()) else { return };
+        self.pending_checks += 1;
+        let (client, check_sender) = (self.client.clone(), self.check_sender.clone());
         let task = async move {
-            let verdict = rivals::judge(&client, &address, &holder).await;
+            let decision = rivals::resolve(&client, &address, &holder).await;
             // An error means that the NameServer has stopped; the dropped request says so.
-            let _stopped = judge.send(Judged { arrived, holder, verdict }).await;
+            let _stopped = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
         };
         drop(self.env.tasks.spawn(TaskKind::NameServer, &"namesrv".into(), task));
     }
 
-    fn conclude(&mut self, Judged { arrived, holder, verdict }: Judged) {
-        self.judging -= 1;
-        let Some(new) = registration(&arrived) else { return };
-        match self.core.table().rival(new).map(str::to_owned) {
-            None => return self.carry(arrived),
+    fn finish_duplicate_check(&mut self, DuplicateCheck { queued, holder, decision }: DuplicateCheck) {
+        self.pending_checks -= 1;
+        let Some(new) = registration(&queued) else { return };
+        match self.core.table().conflicting_master(new).map(str::to_owned) {
+            None => return self.process(queued),
             // Meanwhile somebody else has the place.
-            Some(other) if other != holder => return self.handle(arrived),
+            Some(other) if other != holder => return self.handle(queued),
             Some(_) => {}
         }
         let (name, address) = (new.name.clone(), new.address.clone());
-        match verdict {
-            Verdict::Alone => {
+        match decision {
+            ConflictDecision::HolderGone => {
                 let what = "the master of this name has moved, or another one has taken over";
                 tracing::info!(name, address, before = holder, "{what}");
             }
-            Verdict::First(reason) => {
+            ConflictDecision::RegistrantWins(reason) => {
                 tracing::warn!(
                     name,
                     address,
@@ -325,61 +325,61 @@ impl Owner {
                     ha_address: None,
                 });
             }
-            Verdict::Second { reason, has_less } => {
+            ConflictDecision::HolderWins { reason, has_shorter_log: has_less } => {
                 let error = Error::SecondMaster { name, holder: holder.clone(), address, reason, has_less };
-                let mut answer = refuse(&error);
+                let mut response = reject_registration(&error);
                 RegisterBrokerResponse { ha_server_address: None, master_address: Some(&holder) }
-                    .encode(&mut answer.ext);
-                SecondMasterResponse { has_less: Some(has_less) }.encode(&mut answer.ext);
-                return arrived.reply.answer(answer);
+                    .encode(&mut response.ext);
+                SecondMasterResponse { has_less: Some(has_less) }.encode(&mut response.ext);
+                return queued.reply.respond(response);
             }
-            Verdict::Open => return arrived.reply.answer(refuse(&Error::Undecided { name, holder, address })),
+            ConflictDecision::Undecided => return queued.reply.respond(reject_registration(&Error::Undecided { name, holder, address })),
         }
-        self.carry(arrived);
+        self.process(queued);
     }
 
-    fn carry(&mut self, Arrived { request, reply, connection }: Arrived) {
-        let registers = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
+    fn process(&mut self, QueuedRequest { request, reply, connection }: QueuedRequest) {
+        let is_registration = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
         // Deleting a topic and closing a broker for writes work without a disk, as they do in Java.
         let needs_disk = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
         let outcome = self.core.handle(request, connection.id(), self.env.clock.monotonic(), &mut effects);
         // Closed while the registration waited here: its close may have been handled already.
-        if registers && connection.is_closed() {
-            self.core.closed(connection.id(), &mut effects);
+        if is_registration && connection.is_closed() {
+            self.core.on_connection_closed(connection.id(), &mut effects);
         }
         if let Err(error) = &outcome
-            && registers
+            && is_registration
         {
             tracing::warn!(remote = %connection.remote(), %error, "registration refused");
         }
         match (outcome, effects.persist) {
-            (Ok(answer), Some(file)) => self.unwritten.push(Waiting { file, reply, answer, needs_disk }),
-            (Ok(answer), None) => reply.answer(success(answer)),
-            (Err(error), _) => reply.answer(refusal(&error)),
+            (Ok(response), Some(file)) => self.unwritten.push(PendingResponse { file, reply, response, needs_disk }),
+            (Ok(response), None) => reply.respond(success_response(response)),
+            (Err(error), _) => reply.respond(error_response(&error)),
         }
-        self.carry_out(effects);
+        self.apply_effects(effects);
     }
 
     fn handle_closed(&mut self) {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let mut effects = Effects::default();
         for connection in closed {
-            self.core.closed(connection, &mut effects);
+            self.core.on_connection_closed(connection, &mut effects);
         }
-        self.carry_out(effects);
+        self.apply_effects(effects);
     }
 
     fn scan(&mut self) {
         let mut effects = Effects::default();
         let now = self.env.clock.monotonic();
         self.core.scan(now, &mut effects);
-        self.carry_out(effects);
-        self.scan.reset_after(self.core.scan_pause(now));
+        self.apply_effects(effects);
+        self.scan.reset_after(self.core.next_scan_delay(now));
     }
 
-    fn carry_out(&mut self, effects: Effects) {
-        for note in effects.notes {
+    fn apply_effects(&mut self, effects: Effects) {
+        for note in effects.log_lines {
             tracing::info!("{note}");
         }
         for push in effects.pushes {
@@ -399,7 +399,7 @@ impl Owner {
         let (waiting, others) =
             std::mem::take(&mut self.unwritten).into_iter().partition(|waiting| waiting.file == file);
         self.unwritten = others;
-        let content = self.core.content(file);
+        let content = self.core.file_content(file);
         let (files, share) = (Arc::clone(&self.files), self.share.clone());
         let write = async move {
             match share.run(move || files.replace(file, &content)).await {
@@ -413,30 +413,30 @@ impl Owner {
 
     fn end_write(&mut self, outcome: &Result<(), String>) {
         let Some((_, waiting)) = self.writing.take() else { return };
-        for Waiting { file, reply, answer, needs_disk } in waiting {
+        for PendingResponse { file, reply, response, needs_disk } in waiting {
             let path = self.files.path(file).display().to_string();
             let error = outcome.as_ref().err().map(|reason| Error::NotWritten { path, reason: reason.clone() });
             if let Some(error) = &error {
                 tracing::error!(%error, "it is lost when this NameServer stops");
             }
-            reply.answer(match error {
-                Some(error) if needs_disk => refusal(&error),
-                _ => success(answer),
+            reply.respond(match error {
+                Some(error) if needs_disk => error_response(&error),
+                _ => success_response(response),
             });
         }
         self.begin_write();
     }
 }
 
-fn registration(arrived: &Arrived) -> Option<&Registration> {
-    match &arrived.request {
+fn registration(queued: &QueuedRequest) -> Option<&Registration> {
+    match &queued.request {
         request::Request::Broker(BrokerRequest::Register(registration)) => Some(registration),
         _ => None,
     }
 }
 
 /// Ends when the write under way ends; never if there is none.
-async fn written(writing: &mut Option<(Write, Vec<Waiting>)>) -> Result<(), String> {
+async fn write_finished(writing: &mut Option<(WriteFuture, Vec<PendingResponse>)>) -> Result<(), String> {
     match writing {
         Some((write, _)) => write.await,
         None => std::future::pending().await,
@@ -449,16 +449,16 @@ fn scan_interval(period: Duration) -> Interval {
     interval
 }
 
-fn success(answer: Answer) -> Command {
-    Command { code: response::SUCCESS, ext: answer.ext, body: answer.body.into(), ..Command::default() }
+fn success_response(response: Response) -> Command {
+    Command { code: response::SUCCESS, ext: response.ext, body: response.body.into(), ..Command::default() }
 }
 
 /// Of a registration, which the log is to know.
-fn refuse(error: &Error) -> Command {
+fn reject_registration(error: &Error) -> Command {
     tracing::warn!(%error, "registration refused");
-    refusal(error)
+    error_response(error)
 }
 
-fn refusal(error: &Error) -> Command {
+fn error_response(error: &Error) -> Command {
     Command { code: error.code(), remark: Some(error.to_string()), ..Command::default() }
 }

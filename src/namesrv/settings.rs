@@ -56,14 +56,14 @@ impl Settings {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<(), Error> {
-        let wrong = |expected: &'static str| Error::WrongValue {
+        let invalid_value = |expected: &'static str| Error::WrongValue {
             key: key.to_owned(),
             value: value.chars().take(64).collect(),
             expected,
         };
-        let read = Section::Namesrv.read(key, value);
+        let parsed = Section::Namesrv.parse_value(key, value);
         if key == "scanNotActiveBrokerInterval" {
-            let Some(Value::Int(millis)) = read else { return Err(wrong("milliseconds from 10 to 3600000")) };
+            let Some(Value::Int(millis)) = parsed else { return Err(invalid_value("milliseconds from 10 to 3600000")) };
             self.scan_interval = Duration::from_millis(millis.unsigned_abs());
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl Settings {
                 return Err(Error::FixedKey { key: key.to_owned(), known: self.shown.contains_key(key) });
             }
         };
-        let Some(Value::Bool(is_on)) = read else { return Err(wrong("true or false")) };
+        let Some(Value::Bool(is_on)) = parsed else { return Err(invalid_value("true or false")) };
         *rule = is_on;
         Ok(())
     }

@@ -20,7 +20,7 @@ pub enum Kind {
 impl Kind {
     /// The word of the Prometheus text format.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -352,18 +352,18 @@ This page is made from `src/observe/catalogue.rs` by `cargo run -- check --metri
 /// docs/reference/metrics.md.
 #[must_use]
 pub fn document() -> String {
-    let mut page = INTRODUCTION.to_owned();
+    let mut markdown = INTRODUCTION.to_owned();
     for family in ALL {
-        let of = match family.scope {
+        let scope = match family.scope {
             Scope::Broker => "broker",
             Scope::Port => "port",
             Scope::Process => "process",
         };
-        let (name, kind, labels) = (family.name, family.kind.word(), family.labels.join(", "));
-        let wrote = writeln!(page, "| {name} | {kind} | {of} | {labels} | {} |", family.help);
+        let (name, kind, labels) = (family.name, family.kind.as_str(), family.labels.join(", "));
+        let wrote = writeln!(markdown, "| {name} | {kind} | {scope} | {labels} | {} |", family.help);
         debug_assert!(wrote.is_ok(), "writing into a String does not fail");
     }
-    page
+    markdown
 }
 
 #[cfg(test)]
@@ -373,24 +373,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_documentation_is_the_catalogue() {
-        let page = include_str!("../../docs/reference/metrics.md");
-        assert!(page == document(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
+    fn documentation_matches_the_catalogue() {
+        let markdown = include_str!("../../docs/reference/metrics.md");
+        assert!(markdown == document(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
     }
 
     #[test]
-    fn names_are_unique_and_end_as_their_kind_asks() {
+    fn names_are_unique_and_have_the_suffix_of_their_kind() {
         let names: BTreeSet<&str> = ALL.iter().map(|family| family.name).collect();
         assert_eq!(names.len(), ALL.len());
         for family in ALL {
-            let counts = family.name.ends_with("_total");
-            assert_eq!(counts, family.kind == Kind::Counter, "{}", family.name);
+            let has_total_suffix = family.name.ends_with("_total");
+            assert_eq!(has_total_suffix, family.kind == Kind::Counter, "{}", family.name);
             // The exporter does not append a suffix to a name that already ends with it.
             let has_suffix = ["bucket", "sum", "count"].iter().any(|suffix| family.name.ends_with(suffix));
             assert!(family.kind != Kind::Histogram || !has_suffix, "{}", family.name);
-            let own =
+            let colliding =
                 family.labels.iter().filter(|label| family.scope != Scope::Process && BASE_LABELS.contains(label));
-            assert_eq!(own.count(), 0, "{}", family.name);
+            assert_eq!(colliding.count(), 0, "{}", family.name);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::catalogue::{self, BASE_LABELS, Family, Kind};
 use super::recorder::{self, METADATA, ProcessMetrics};
 
 /// A piece of the response ends after the source that reaches this size. Other tasks run between two pieces.
-const PIECE_BYTES: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Series in one short-lived recorder. Rendering them does not yield, so this bounds the delay for other tasks.
 const SLICE_SERIES_MAX: usize = 128;
@@ -33,14 +33,14 @@ pub enum Format {
 
 /// The base labels of a broker or port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner(Arc<[Label]>);
+pub struct OwnerLabels(Arc<[Label]>);
 
-impl Owner {
+impl OwnerLabels {
     /// With the values of [`BASE_LABELS`].
     #[must_use]
-    pub fn new(values: [&str; BASE_LABELS.len()]) -> Owner {
+    pub fn new(values: [&str; BASE_LABELS.len()]) -> OwnerLabels {
         let label = |(name, value): (_, &str)| recorder::label(name, SharedString::from_shared(value.into()));
-        Owner(BASE_LABELS.into_iter().zip(values).map(label).collect())
+        OwnerLabels(BASE_LABELS.into_iter().zip(values).map(label).collect())
     }
 }
 
@@ -77,7 +77,7 @@ impl Exposition {
     }
 
     /// Adds a gauge, or a counter with a whole value. `labels` are the values of the family's own labels, in its order.
-    pub fn add(&mut self, family: &'static Family, owner: Option<&Owner>, labels: &[&str], value: f64) {
+    pub fn add(&mut self, family: &'static Family, owner: Option<&OwnerLabels>, labels: &[&str], value: f64) {
         debug_assert!(family.kind != Kind::Histogram, "{} has buckets", family.name);
         if !self.wants(&[family]) {
             return;
@@ -110,7 +110,7 @@ impl Exposition {
     pub fn histogram<B: Display>(
         &mut self,
         family: &'static Family,
-        owner: Option<&Owner>,
+        owner: Option<&OwnerLabels>,
         labels: &[&str],
         buckets: Buckets<'_, B>,
     ) {
@@ -123,7 +123,7 @@ impl Exposition {
         let bounds = buckets.bounds.iter().map(|bound| bound as &dyn Display).chain([&"+Inf" as &dyn Display]);
         let mut total = 0;
         for (bound, count) in bounds.zip(buckets.counts) {
-            total += count;
+            total += to_sample;
             write_metric_line(&mut text, name, Some("bucket"), &labels, Some(("le", bound)), total, None);
         }
         write_metric_line::<&str, _>(&mut text, name, Some("sum"), &labels, None, buckets.sum, None);
@@ -136,7 +136,7 @@ impl Exposition {
         let mut text = String::new();
         if !std::mem::replace(&mut self.has_header, true) {
             write_help_line(&mut text, self.family.name, None, None, self.family.help);
-            write_type_line(&mut text, self.family.name, None, None, self.family.kind.word());
+            write_type_line(&mut text, self.family.name, None, None, self.family.kind.as_str());
         }
         text
     }
@@ -155,7 +155,7 @@ impl Exposition {
     }
 }
 
-fn key(family: &Family, owner: Option<&Owner>, values: &[&str]) -> Key {
+fn key(family: &Family, owner: Option<&OwnerLabels>, values: &[&str]) -> Key {
     let values = values.iter().map(|value| SharedString::from_shared((*value).into()));
     recorder::key(family, owner.map_or(&[], |owner| &owner.0), values)
 }
@@ -197,7 +197,7 @@ fn open_metrics_line(line: &str) -> Option<String> {
 }
 
 /// A response, piece by piece.
-pub struct Rendering {
+pub struct ScrapeResponse {
     sources: Vec<Source>,
     families: std::slice::Iter<'static, &'static Family>,
     /// The source to call next.
@@ -206,24 +206,24 @@ pub struct Rendering {
     current: Option<Exposition>,
 }
 
-impl Rendering {
+impl ScrapeResponse {
     /// The series of the long-lived recorder as of now, followed by those of the sources.
     #[must_use]
-    pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<Source>) -> Rendering {
+    pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<Source>) -> ScrapeResponse {
         let mut output = Output { format, text: String::new() };
         output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
         let current = families.next().map(|family| Exposition { family, has_header: false, slice: None, output });
-        Rendering { sources, families, source: 0, current }
+        ScrapeResponse { sources, families, source: 0, current }
     }
 }
 
-impl Iterator for Rendering {
+impl Iterator for ScrapeResponse {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
         let mut current = self.current.take()?;
-        while current.output.text.len() < PIECE_BYTES {
+        while current.output.text.len() < CHUNK_BYTES {
             if let Some(source) = self.sources.get(self.source) {
                 source(&mut current);
                 self.source += 1;
@@ -236,16 +236,16 @@ impl Iterator for Rendering {
             };
             (current.family, current.has_header, self.source) = (family, false, 0);
         }
-        let piece = std::mem::take(&mut current.output.text);
+        let chunk = std::mem::take(&mut current.output.text);
         self.current = Some(current);
-        Some(piece.into())
+        Some(chunk.into())
     }
 }
 
 /// A count as a sample; exact up to 2^53, as everything in Prometheus.
 #[must_use]
 #[expect(clippy::cast_precision_loss, reason = "samples are floating point")]
-pub fn count(value: u64) -> f64 {
+pub fn to_sample(value: u64) -> f64 {
     value as f64
 }
 
@@ -253,28 +253,28 @@ pub fn count(value: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn owner(name: &str, id: &str) -> Owner {
-        Owner::new(["c", "broker", name, id, "SLAVE"])
+    fn owner(name: &str, id: &str) -> OwnerLabels {
+        OwnerLabels::new(["c", "broker", name, id, "SLAVE"])
     }
 
     fn text(format: Format, sources: Vec<Source>) -> String {
-        let pieces: Vec<u8> = Rendering::new(format, &ProcessMetrics::default(), sources).flatten().collect();
-        String::from_utf8(pieces).unwrap()
+        let chunks: Vec<u8> = ScrapeResponse::new(format, &ProcessMetrics::default(), sources).flatten().collect();
+        String::from_utf8(chunks).unwrap()
     }
 
     /// The page without comments.
     fn check(fill: impl Fn(&mut Exposition) + Send + 'static, expected: &[&str]) {
-        let page = text(Format::Text, vec![Box::new(fill)]);
-        let lines: Vec<&str> = page.lines().filter(|line| !line.starts_with('#')).collect();
+        let out = text(Format::Text, vec![Box::new(fill)]);
+        let lines: Vec<&str> = out.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(lines, expected);
     }
 
     #[test]
     fn brokers_of_one_name_do_not_collide() {
         check(
-            |page| {
-                page.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "0")), &[], 3.0);
-                page.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "1")), &[], 4.0);
+            |out| {
+                out.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "0")), &[], 3.0);
+                out.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "1")), &[], 4.0);
             },
             &[
                 r#"rocketmq_topic_number{cluster="c",node_type="broker",node_id="a",broker_id="0",broker_role="SLAVE"} 3"#,
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn names_with_quotes_stay_one_label() {
         check(
-            |page| page.add(&catalogue::NAMESERVER_REACHABLE, None, &["a\"b\nc\\d"], 1.0),
+            |out| out.add(&catalogue::NAMESERVER_REACHABLE, None, &["a\"b\nc\\d"], 1.0),
             &[r#"mqcontainer_nameserver_reachable{nameserver="a\"b\nc\\d"} 1"#],
         );
     }
@@ -294,19 +294,19 @@ mod tests {
     #[test]
     fn every_backslash_of_a_label_value_is_escaped() {
         for (value, escaped) in [(r"a\\b", r"a\\\\b"), (r#"a\"b"#, r#"a\\\"b"#), ("a\\\nb\\", r"a\\\nb\\")] {
-            let source: Source = Box::new(move |page| {
-                page.add(&catalogue::REPLICA_LAG_BYTES, Some(&owner(value, "0")), &[value], 1.0);
+            let source: Source = Box::new(move |out| {
+                out.add(&catalogue::REPLICA_LAG_BYTES, Some(&owner(value, "0")), &[value], 1.0);
                 let buckets = Buckets { bounds: &[1], counts: &[0, 0], sum: 0.0 };
-                page.histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
+                out.histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
             });
-            let page = text(Format::Text, vec![source]);
-            assert_eq!(page.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "{page}");
+            let out = text(Format::Text, vec![source]);
+            assert_eq!(out.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "{out}");
         }
     }
 
     #[test]
     fn cpu_seconds_keep_their_fraction() {
-        check(|page| page.fractional_counter(&catalogue::PROCESS_CPU, 0.25), &["process_cpu_seconds_total 0.25"]);
+        check(|out| out.fractional_counter(&catalogue::PROCESS_CPU, 0.25), &["process_cpu_seconds_total 0.25"]);
     }
 
     #[test]
@@ -317,7 +317,7 @@ mod tests {
             process.histogram(family, &["7".into(), "OK".into()]).record(seconds);
         }
         for (format, bound) in [(Format::Text, "3"), (Format::OpenMetrics, "3.0")] {
-            let recorded: Vec<u8> = Rendering::new(format, &process, Vec::new()).flatten().collect();
+            let recorded: Vec<u8> = ScrapeResponse::new(format, &process, Vec::new()).flatten().collect();
             let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 1], sum: 4.375 };
             let counted = text(format, vec![Box::new(move |page| page.histogram(family, None, &["7", "OK"], buckets))]);
             assert_eq!(String::from_utf8(recorded).unwrap(), counted);
@@ -329,12 +329,12 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_added_up() {
+    fn buckets_are_cumulative() {
         let base = r#"cluster="c",node_type="broker",node_id="a",broker_id="0",broker_role="SLAVE",topic="t",message_type="normal",is_system="false""#;
         check(
-            |page| {
+            |out| {
                 let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 5], sum: 10.5 };
-                page.histogram(&catalogue::MESSAGE_SIZE, Some(&owner("a", "0")), &["t", "normal", "false"], buckets);
+                out.histogram(&catalogue::MESSAGE_SIZE, Some(&owner("a", "0")), &["t", "normal", "false"], buckets);
             },
             &[
                 &format!("rocketmq_message_size_bucket{{{base},le=\"0.25\"}} 2"),
@@ -348,37 +348,37 @@ mod tests {
 
     /// Families stand together however many have samples of them, and the page is never in memory as a whole.
     #[test]
-    fn a_large_page_comes_in_pieces() {
+    fn large_response_is_rendered_in_chunks() {
         let source = |number: usize| -> Source {
-            Box::new(move |page| {
+            Box::new(move |out| {
                 let owner = owner(&number.to_string(), "0");
                 for topic in 0..100 {
                     let topic = topic.to_string();
                     let labels = [&*topic, "normal", "false"];
-                    page.add(&catalogue::MESSAGES_IN, Some(&owner), &labels, 1.0);
-                    page.add(&catalogue::THROUGHPUT_IN, Some(&owner), &labels, 2.0);
+                    out.add(&catalogue::MESSAGES_IN, Some(&owner), &labels, 1.0);
+                    out.add(&catalogue::THROUGHPUT_IN, Some(&owner), &labels, 2.0);
                 }
             })
         };
-        let pieces: Vec<Bytes> =
-            Rendering::new(Format::Text, &ProcessMetrics::default(), (0..50).map(source).collect()).collect();
-        assert!(pieces.len() > 30 && pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES), "{}", pieces.len());
-        let page = String::from_utf8(pieces.concat()).unwrap();
-        let values: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
+        let chunks: Vec<Bytes> =
+            ScrapeResponse::new(Format::Text, &ProcessMetrics::default(), (0..50).map(source).collect()).collect();
+        assert!(chunks.len() > 30 && chunks.iter().all(|piece| piece.len() < 2 * CHUNK_BYTES), "{}", chunks.len());
+        let out = String::from_utf8(chunks.concat()).unwrap();
+        let values: Vec<&str> = out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
         assert_eq!(values, ["rocketmq_messages_in_total counter", "rocketmq_throughput_in_total counter"]);
-        let switch = page.find("# HELP rocketmq_throughput").unwrap();
-        assert!(!page[switch..].contains("\nrocketmq_messages_in_total"));
-        assert_eq!(page.lines().count(), 2 * (50 * 100 + 2));
+        let switch = out.find("# HELP rocketmq_throughput").unwrap();
+        assert!(!out[switch..].contains("\nrocketmq_messages_in_total"));
+        assert_eq!(out.lines().count(), 2 * (50 * 100 + 2));
     }
 
     #[test]
-    fn openmetrics_names_counters_without_their_ending_and_says_where_the_page_ends() {
-        let source: Source = Box::new(|page| page.add(&catalogue::POOL_SYNCS, None, &[], 7.0));
-        let page = text(Format::OpenMetrics, vec![source]);
+    fn openmetrics_strips_total_from_headers_and_ends_with_eof() {
+        let source: Source = Box::new(|out| out.add(&catalogue::POOL_SYNCS, None, &[], 7.0));
+        let out = text(Format::OpenMetrics, vec![source]);
         let help = catalogue::POOL_SYNCS.help;
         let expected = format!(
             "# HELP mqcontainer_log_syncs {help}\n# TYPE mqcontainer_log_syncs counter\nmqcontainer_log_syncs_total 7\n# EOF\n"
         );
-        assert_eq!(page, expected);
+        assert_eq!(out, expected);
     }
 }

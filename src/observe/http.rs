@@ -21,51 +21,51 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 
-use crate::env::{self, Acceptor, Arrival, Place, Places, TaskKind, Tasks, WhenFull};
+use crate::env::{self, Acceptor, AcceptedConnection, Permit, ConnectionLimit, TaskKind, Tasks, WhenFull};
 
 /// Connections open at once; further ones wait in the kernel.
 const CONNECTIONS_MAX: u64 = 64;
 
 /// A request's head must arrive in this time.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection takes requests for so long, whoever is at the other end.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The answer that is under way then has this long to arrive.
-const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connections the kernel keeps until they are accepted.
 const BACKLOG: i32 = 128;
 
 /// One answer.
-pub struct Page {
+pub struct HttpResponse {
     /// 200, 503, ...
     pub status: u16,
     /// Media type.
     pub content_type: &'static str,
     /// The text.
-    pub body: Text,
+    pub body: Content,
 }
 
 /// The text of a page.
-pub enum Text {
+pub enum Content {
     /// As a whole.
     Whole(String),
     /// Made while it is sent, and compressed for who takes that.
-    Pieces(Pieces),
+    Chunks(Chunks),
 }
 
 /// A text, piece by piece.
-pub type Pieces = Box<dyn Iterator<Item = Bytes> + Send>;
+pub type Chunks = Box<dyn Iterator<Item = Bytes> + Send>;
 
-impl From<String> for Text {
-    fn from(text: String) -> Text {
-        Text::Whole(text)
+impl From<String> for Content {
+    fn from(text: String) -> Content {
+        Content::Whole(text)
     }
 }
 
-impl Page {
+impl HttpResponse {
     /// Media type of plain text.
     pub const TEXT: &'static str = "text/plain; charset=utf-8";
     /// Media type of JSON.
@@ -78,7 +78,7 @@ impl Page {
 
 /// What is asked for.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct HttpRequest<'a> {
     /// `/metrics`.
     pub path: &'a str,
     /// What stands behind the question mark.
@@ -88,12 +88,12 @@ pub struct Question<'a> {
 }
 
 /// A page that is being made.
-pub type Making<'a> = Pin<Box<dyn Future<Output = Option<Page>> + Send + 'a>>;
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<HttpResponse>> + Send + 'a>>;
 
 /// Who has the pages.
-pub trait Pages: Send + Sync + 'static {
+pub trait Routes: Send + Sync + 'static {
     /// The page that is asked for; none when there is no such page.
-    fn page<'a>(&'a self, question: Question<'a>) -> Making<'a>;
+    fn handle<'a>(&'a self, http_request: HttpRequest<'a>) -> ResponseFuture<'a>;
 }
 
 /// How much `wanted` is wanted by an `Accept` or `Accept-Encoding`: 0 to 1, and 0 when it is not named.
@@ -112,13 +112,13 @@ pub fn quality(accept: &str, wanted: &str) -> f32 {
 
 /// The value of a name in a query, decoded; none when it is not there.
 #[must_use]
-pub fn value_in(query: &str, name: &str) -> Option<String> {
+pub fn query_parameter(query: &str, name: &str) -> Option<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| decoded(value))
+    pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| percent_decode(value))
 }
 
 /// `%2D` and `+` as what they stand for; what stands for nothing stays.
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
@@ -134,28 +134,28 @@ fn decoded(text: &str) -> String {
 }
 
 /// An address that is taken while nobody is answered yet: those who ask wait.
-pub struct Bound {
+pub struct BoundListener {
     listener: TcpListener,
     address: SocketAddr,
 }
 
-impl Bound {
+impl BoundListener {
     /// Takes `address`; port 0 takes a free one.
     ///
     /// # Errors
     /// The operating system's, when the address cannot be had.
-    pub fn to(address: SocketAddr) -> io::Result<Bound> {
+    pub fn bind(address: SocketAddr) -> io::Result<BoundListener> {
         let listener = env::listen(address, BACKLOG)?;
         let address = listener.local_addr()?;
-        Ok(Bound { listener, address })
+        Ok(BoundListener { listener, address })
     }
 
     /// Serves `pages` until `tasks` is cancelled.
     #[must_use]
-    pub fn serve(self, pages: Arc<dyn Pages>, tasks: &Tasks) -> Server {
-        let Bound { listener, address } = self;
+    pub fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
+        let BoundListener { listener, address } = self;
         let owner: Arc<str> = "http".into();
-        drop(tasks.spawn(TaskKind::Http, &owner, accept(listener, pages, tasks.clone(), Arc::clone(&owner))));
+        drop(tasks.spawn(TaskKind::Http, &owner, accept(listener, routes, tasks.clone(), Arc::clone(&owner))));
         tracing::info!(%address, "http listening");
         Server { address }
     }
@@ -171,8 +171,8 @@ impl Server {
     ///
     /// # Errors
     /// The operating system's, when the address cannot be had.
-    pub fn start(address: SocketAddr, pages: Arc<dyn Pages>, tasks: &Tasks) -> io::Result<Server> {
-        Ok(Bound::to(address)?.serve(pages, tasks))
+    pub fn start(address: SocketAddr, routes: Arc<dyn Routes>, tasks: &Tasks) -> io::Result<Server> {
+        Ok(BoundListener::bind(address)?.serve(routes, tasks))
     }
 
     /// The address with the real port.
@@ -182,31 +182,31 @@ impl Server {
     }
 }
 
-async fn accept(listener: TcpListener, pages: Arc<dyn Pages>, tasks: Tasks, owner: Arc<str>) {
-    let mut acceptor = Acceptor::new(listener, &owner, &Places::new(CONNECTIONS_MAX, WhenFull::Wait));
+async fn accept(listener: TcpListener, routes: Arc<dyn Routes>, tasks: Tasks, owner: Arc<str>) {
+    let mut acceptor = Acceptor::new(listener, &owner, &ConnectionLimit::new(CONNECTIONS_MAX, WhenFull::Wait));
     loop {
-        let arrived = tokio::select! {
+        let accepted = tokio::select! {
             () = tasks.cancelled() => return,
             arrived = acceptor.next() => arrived,
         };
-        if let Ok(Arrival { stream, place }) = arrived {
-            let connection = serve(stream, Arc::clone(&pages), tasks.clone(), place);
+        if let Ok(AcceptedConnection { stream, permit }) = accepted {
+            let connection = serve(stream, Arc::clone(&routes), tasks.clone(), permit);
             drop(tasks.spawn(TaskKind::Http, &owner, connection));
         }
     }
 }
 
-async fn serve<S>(stream: S, pages: Arc<dyn Pages>, tasks: Tasks, _place: Place)
+async fn serve<S>(stream: S, routes: Arc<dyn Routes>, tasks: Tasks, _permit: Permit)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
-        let pages = Arc::clone(&pages);
-        async move { Ok::<_, Infallible>(answer(&*pages, &request).await) }
+        let routes = Arc::clone(&routes);
+        async move { Ok::<_, Infallible>(respond(&*routes, &request).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+        .header_read_timeout(HEADER_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let ended = async {
@@ -214,7 +214,7 @@ where
             return ended;
         }
         connection.as_mut().graceful_shutdown();
-        tokio::time::timeout(LAST_ANSWER_TIMEOUT, connection).await.unwrap_or(Ok(()))
+        tokio::time::timeout(LAST_RESPONSE_TIMEOUT, connection).await.unwrap_or(Ok(()))
     };
     // Errors are the peer's: it went away or did not speak HTTP.
     tokio::select! {
@@ -227,28 +227,28 @@ where
     }
 }
 
-async fn answer(pages: &dyn Pages, request: &Request<Incoming>) -> Response<Body> {
+async fn respond(routes: &dyn Routes, request: &Request<Incoming>) -> Response<Body> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (method, uri) = (request.method(), request.uri());
-    let page = if method == Method::GET || method == Method::HEAD {
+    let routed = if method == Method::GET || method == Method::HEAD {
         let query = uri.query().unwrap_or_default();
-        let question = Question { path: uri.path(), query, accept: header(ACCEPT) };
-        pages.page(question).await.unwrap_or_else(|| Page {
+        let http_request = HttpRequest { path: uri.path(), query, accept: header(ACCEPT) };
+        routes.handle(http_request).await.unwrap_or_else(|| HttpResponse {
             status: 404,
-            content_type: Page::TEXT,
+            content_type: HttpResponse::TEXT,
             body: "no such page; / lists them\n".to_owned().into(),
         })
     } else {
-        Page { status: 405, content_type: Page::TEXT, body: "pages are only read\n".to_owned().into() }
+        HttpResponse { status: 405, content_type: HttpResponse::TEXT, body: "pages are only read\n".to_owned().into() }
     };
-    let packed = matches!(page.body, Text::Pieces(_)) && quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
-    let mut response = Response::new(Body::new(page.body, packed));
-    *response.status_mut() = StatusCode::from_u16(page.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
-    if packed {
+    let compressed = matches!(routed.body, Content::Chunks(_)) && quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
+    let mut response = Response::new(Body::new(routed.body, compressed));
+    *response.status_mut() = StatusCode::from_u16(routed.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(routed.content_type));
+    if compressed {
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    if page.status == 405 {
+    if routed.status == 405 {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     }
     response
@@ -256,24 +256,24 @@ async fn answer(pages: &dyn Pages, request: &Request<Incoming>) -> Response<Body
 
 /// A text on its way.
 struct Body {
-    pieces: Pieces,
+    chunks: Chunks,
     /// Bytes that are left, when that is known.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// Whether others have had their turn since the last piece was made.
-    has_rested: bool,
+    has_yielded: bool,
 }
 
 impl Body {
-    fn new(text: Text, packed: bool) -> Body {
-        let (pieces, left): (Pieces, _) = match text {
-            Text::Whole(text) => {
-                let left = Some(text.len() as u64);
-                (Box::new(std::iter::once(Bytes::from(text))), left)
+    fn new(text: Content, compressed: bool) -> Body {
+        let (chunks, remaining): (Chunks, _) = match text {
+            Content::Whole(text) => {
+                let remaining = Some(text.len() as u64);
+                (Box::new(std::iter::once(Bytes::from(text))), remaining)
             }
-            Text::Pieces(pieces) if packed => (Box::new(Packed::new(pieces)), None),
-            Text::Pieces(pieces) => (pieces, None),
+            Content::Chunks(chunks) if compressed => (Box::new(GzipChunks::new(chunks)), None),
+            Content::Chunks(chunks) => (chunks, None),
         };
-        Body { pieces, left, has_rested: true }
+        Body { chunks, remaining, has_yielded: true }
     }
 }
 
@@ -285,45 +285,45 @@ impl hyper::body::Body for Body {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if !std::mem::replace(&mut self.has_rested, true) {
+        if !std::mem::replace(&mut self.has_yielded, true) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        self.has_rested = self.left.is_some();
-        let piece = self.pieces.next();
-        let sent = piece.as_ref().map_or(0, |piece| piece.len() as u64);
-        self.left = self.left.map(|left| left.saturating_sub(sent));
-        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
+        self.has_yielded = self.remaining.is_some();
+        let chunk = self.chunks.next();
+        let sent = chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
+        self.remaining = self.remaining.map(|remaining| remaining.saturating_sub(sent));
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
 /// A text that is compressed piece by piece. Labels repeat themselves: the fastest way makes a twentieth of them.
-struct Packed {
-    pieces: Pieces,
+struct GzipChunks {
+    chunks: Chunks,
     encoder: Option<GzEncoder<Vec<u8>>>,
 }
 
-impl Packed {
-    fn new(pieces: Pieces) -> Packed {
-        Packed { pieces, encoder: Some(GzEncoder::new(Vec::new(), Compression::fast())) }
+impl GzipChunks {
+    fn new(chunks: Chunks) -> GzipChunks {
+        GzipChunks { chunks, encoder: Some(GzEncoder::new(Vec::new(), Compression::fast())) }
     }
 }
 
-impl Iterator for Packed {
+impl Iterator for GzipChunks {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
         let encoder = self.encoder.as_mut()?;
         // Writing into memory does not fail.
-        let packed = match self.pieces.next() {
-            Some(piece) => encoder.write_all(&piece).map(|()| std::mem::take(encoder.get_mut())),
+        let compressed = match self.chunks.next() {
+            Some(chunk) => encoder.write_all(&chunk).map(|()| std::mem::take(encoder.get_mut())),
             None => self.encoder.take()?.finish(),
         };
-        packed.ok().map(Bytes::from)
+        compressed.ok().map(Bytes::from)
     }
 }
 
@@ -334,9 +334,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_queries() {
+    fn query_parameters_are_decoded() {
         let check =
-            |query: &str, expected: Option<&str>| assert_eq!(value_in(query, "broker").as_deref(), expected, "{query}");
+            |query: &str, expected: Option<&str>| assert_eq!(query_parameter(query, "broker").as_deref(), expected, "{query}");
         check("", None);
         check("brokers=a", None);
         check("broker", Some(""));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wanted_and_how_much() {
+    fn accept_quality_is_parsed() {
         let check = |accept: &str, wanted: &str, expected: f32| {
             assert!((quality(accept, wanted) - expected).abs() < 1e-6, "{accept}: {wanted}");
         };
@@ -362,43 +362,43 @@ mod tests {
     }
 
     /// Takes so long to make its only page.
-    struct Slow(Duration);
+    struct SlowRoute(Duration);
 
-    impl Pages for Slow {
-        fn page<'a>(&'a self, _question: Question<'a>) -> Making<'a> {
+    impl Routes for SlowRoute {
+        fn handle<'a>(&'a self, _request: HttpRequest<'a>) -> ResponseFuture<'a> {
             Box::pin(async {
                 tokio::time::sleep(self.0).await;
-                Some(Page { status: 200, content_type: Page::TEXT, body: "all of it".to_owned().into() })
+                Some(HttpResponse { status: 200, content_type: HttpResponse::TEXT, body: "all of it".to_owned().into() })
             })
         }
     }
 
     /// What comes of a page before the connection ends. The clock stands still while somebody has something to do.
-    async fn check_slow(takes: Duration, expected: &str) {
+    async fn check_slow(delay: Duration, expected: &str) {
         let (mut peer, stream) = tokio::io::duplex(1 << 16);
-        let place = Places::new(1, WhenFull::Wait).take().unwrap();
-        let mut answer = String::new();
-        let asked = async {
+        let permit = ConnectionLimit::new(1, WhenFull::Wait).try_acquire().unwrap();
+        let mut response = String::new();
+        let client = async {
             peer.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
-            peer.read_to_string(&mut answer).await.unwrap();
+            peer.read_to_string(&mut response).await.unwrap();
         };
-        tokio::join!(serve(stream, Arc::new(Slow(takes)), Tasks::new(), place), asked);
-        assert_eq!(answer.split("\r\n\r\n").nth(1).unwrap_or_default(), expected, "{takes:?}: {answer}");
+        tokio::join!(serve(stream, Arc::new(SlowRoute(delay)), Tasks::new(), permit), client);
+        assert_eq!(response.split("\r\n\r\n").nth(1).unwrap_or_default(), expected, "{delay:?}: {response}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_under_way_is_not_cut_off() {
+    async fn in_flight_response_outlives_the_connection_timeout() {
         check_slow(CONNECTION_TIMEOUT + Duration::from_secs(1), "all of it").await;
-        check_slow(CONNECTION_TIMEOUT + 2 * LAST_ANSWER_TIMEOUT, "").await;
+        check_slow(CONNECTION_TIMEOUT + 2 * LAST_RESPONSE_TIMEOUT, "").await;
     }
 
     #[test]
-    fn a_packed_text_comes_out_as_it_was() {
-        let pieces = || (0..40).map(|number| Bytes::from(format!("{number} and what belongs to it\n").repeat(2_000)));
-        let packed: Vec<u8> = Packed::new(Box::new(pieces())).flatten().collect();
+    fn gzip_round_trip_preserves_the_text() {
+        let chunks = || (0..40).map(|number| Bytes::from(format!("{number} and what belongs to it\n").repeat(2_000)));
+        let compressed: Vec<u8> = GzipChunks::new(Box::new(chunks())).flatten().collect();
         let mut text = Vec::new();
-        io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&packed[..]), &mut text).unwrap();
-        let whole: Vec<u8> = pieces().flatten().collect();
-        assert!(text == whole && packed.len() < whole.len() / 20, "{} of {}", packed.len(), whole.len());
+        io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut text).unwrap();
+        let whole: Vec<u8> = chunks().flatten().collect();
+        assert!(text == whole && compressed.len() < whole.len() / 20, "{} of {}", compressed.len(), whole.len());
     }
 }

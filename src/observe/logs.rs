@@ -18,13 +18,13 @@ use crate::config::LogFile;
 use crate::env::{Output, RotatedFile};
 
 /// What is logged when nobody says.
-const DEFAULT: &str = "info";
+const DEFAULT_FILTER: &str = "info";
 /// The same on a terminal: whoever sits there wants the table of brokers, and to see that they stop.
 /// Targets match by prefix, so the submodule `fd_budget` is excluded explicitly.
-const ON_TERMINAL: &str = "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
+const TERMINAL_FILTER: &str = "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
 
 /// How long the end of the process waits for a reader that takes nothing.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why there is no log.
 #[derive(Debug, thiserror::Error)]
@@ -48,26 +48,26 @@ pub struct BadFilter {
 }
 
 /// Where the lines of this process go; set once.
-static LINES: OnceLock<Lines> = OnceLock::new();
+static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 /// Starts logging to stderr for the whole process, by `filter`, else by the environment's RUST_LOG, else at level info, or warn on a terminal.
 ///
 /// # Errors
 /// The filter cannot be read, or there is no thread.
-pub fn start(filter: Option<&str>, environment: Option<&str>) -> Result<(), Error> {
-    start_in(None, filter, environment)
+pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
+    start_with_file(None, filter, env_filter)
 }
 
 /// Like [`start`], to a file if there is one.
 ///
 /// # Errors
 /// As [`start`]; a file that cannot be written is no error: stderr says so, and it is tried again with each line.
-pub fn start_in(file: Option<&LogFile>, filter: Option<&str>, environment: Option<&str>) -> Result<(), Error> {
+pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     let on_terminal = file.is_none() && io::stderr().is_terminal();
-    let default = if on_terminal { ON_TERMINAL } else { DEFAULT };
-    let filter = filter.or(environment).filter(|filter| !filter.is_empty()).unwrap_or(default);
-    let parsed = targets(filter)?;
-    let stderr = Output::start("stderr", io::stderr(), missing)?;
+    let default = if on_terminal { TERMINAL_FILTER } else { DEFAULT_FILTER };
+    let filter = filter.or(env_filter).filter(|filter| !filter.is_empty()).unwrap_or(default);
+    let parsed = parse_filter(filter)?;
+    let stderr = Output::start("stderr", io::stderr(), dropped_lines_notice)?;
     let lines = match file {
         None => stderr.clone(),
         Some(LogFile { path, size, files }) => {
@@ -76,12 +76,12 @@ pub fn start_in(file: Option<&LogFile>, filter: Option<&str>, environment: Optio
                 let path = path.display();
                 stderr.write(format!("warning: the log file {path} cannot be written ({error})\n").as_bytes());
             }
-            Output::start_file("log", file, missing)?
+            Output::start_file("log", file, dropped_lines_notice)?
         }
     };
-    let lines = LINES.get_or_init(|| Lines { log: lines, stderr });
+    let lines = OUTPUTS.get_or_init(|| Outputs { log: lines, stderr });
     let events = tracing_subscriber::fmt::layer()
-        .with_writer(|| Line(&lines.log))
+        .with_writer(|| EventWriter(&lines.log))
         .with_ansi(on_terminal)
         // They would go to stderr directly, which ends whoever logs when nobody reads it.
         .log_internal_errors(false);
@@ -94,7 +94,7 @@ pub fn start_in(file: Option<&LogFile>, filter: Option<&str>, environment: Optio
 }
 
 /// Spaces and empty parts are nobody's mistake.
-fn targets(filter: &str) -> Result<Targets, BadFilter> {
+fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
     let parts: Vec<&str> = filter.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     parts
         .join(",")
@@ -103,9 +103,9 @@ fn targets(filter: &str) -> Result<Targets, BadFilter> {
 }
 
 /// Writes a line that is to be seen whatever is logged, on stderr.
-pub fn tell(line: &str) {
+pub fn print_stderr(line: &str) {
     let line = format!("{line}\n");
-    match LINES.get() {
+    match OUTPUTS.get() {
         Some(lines) => lines.stderr.write(line.as_bytes()),
         // Nobody else needs this process yet.
         None => drop(io::stderr().write_all(line.as_bytes())),
@@ -113,22 +113,22 @@ pub fn tell(line: &str) {
 }
 
 /// Waits until all lines are written, as long as somebody takes them: the process is about to end.
-pub fn finish() {
-    if let Some(Lines { log, stderr }) = LINES.get() {
-        log.flush(LAST_WORDS);
-        stderr.flush(LAST_WORDS);
+pub fn flush() {
+    if let Some(Outputs { log, stderr }) = OUTPUTS.get() {
+        log.flush(EXIT_FLUSH_TIMEOUT);
+        stderr.flush(EXIT_FLUSH_TIMEOUT);
     }
 }
 
-struct Lines {
+struct Outputs {
     log: Output,
     stderr: Output,
 }
 
 /// Takes one event, which comes in one piece.
-struct Line(&'static Output);
+struct EventWriter(&'static Output);
 
-impl Write for Line {
+impl Write for EventWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.0.write(line);
         Ok(line.len())
@@ -140,7 +140,7 @@ impl Write for Line {
 }
 
 /// As an event would look.
-fn missing(lines: u64) -> String {
+fn dropped_lines_notice(lines: u64) -> String {
     let mut line = String::new();
     // Without a time it says enough.
     let _untimed = SystemTime.format_time(&mut Writer::new(&mut line));
@@ -153,8 +153,8 @@ fn missing(lines: u64) -> String {
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let backtrace = std::backtrace::Backtrace::capture();
-    let (thread, shown) = (thread.name().unwrap_or("unnamed"), backtrace.status());
-    match shown {
+    let (thread, status) = (thread.name().unwrap_or("unnamed"), backtrace.status());
+    match status {
         std::backtrace::BacktraceStatus::Captured => tracing::error!("thread {thread} {panic}\n{backtrace}"),
         _ => tracing::error!("thread {thread} {panic}"),
     }
@@ -169,15 +169,15 @@ mod tests {
     #[test]
     fn filters_are_levels_and_targets() {
         let check = |filter: &str, level, is_logged| {
-            let found = targets(filter).unwrap().would_enable("mqcontainer::store::log", &level);
+            let found = parse_filter(filter).unwrap().would_enable("mqcontainer::store::log", &level);
             assert_eq!(found, is_logged, "{filter:?} {level}");
         };
         check("info", Level::INFO, true);
         check("info", Level::DEBUG, false);
         check("warn, mqcontainer::store=debug,", Level::DEBUG, true);
         check("debug,mqcontainer::store=error", Level::WARN, false);
-        check(ON_TERMINAL, Level::INFO, false);
-        let wrong = targets("info=store").unwrap_err().to_string();
+        check(TERMINAL_FILTER, Level::INFO, false);
+        let wrong = parse_filter("info=store").unwrap_err().to_string();
         assert!(wrong.starts_with("log filter \"info=store\": "), "{wrong}");
     }
 }

@@ -20,7 +20,7 @@ const TRANSFER: i32 = 2;
 const HELLO_BYTES: usize = 16;
 const REPORT_BYTES: usize = 12;
 const WELCOME_BYTES: usize = 20;
-const HEAD_BYTES: usize = 36;
+const TRANSFER_HEADER_BYTES: usize = 36;
 
 /// What a slave says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,15 +133,15 @@ impl MasterFrame {
     /// [`FrameError`]: the other side speaks something else.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<MasterFrame>, FrameError> {
         let Some(mut start) = buffer.get(..8) else { return Ok(None) };
-        let (state, announced) = (start.get_i32(), start.get_i32());
-        let (head, unit, most) = match state {
+        let (state, declared_length) = (start.get_i32(), start.get_i32());
+        let (header_len, element_len, max_length) = match state {
             HANDSHAKE => (WELCOME_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
-            TRANSFER => (HEAD_BYTES, 1, BODY_BYTES_MAX),
+            TRANSFER => (TRANSFER_HEADER_BYTES, 1, BODY_BYTES_MAX),
             _ => return Err(FrameError::Greeting),
         };
-        let length = usize::try_from(announced).ok().filter(|length| *length <= most && length.is_multiple_of(unit));
-        let length = length.ok_or(FrameError::Length(announced))?;
-        if buffer.len() < head + length {
+        let length = usize::try_from(declared_length).ok().filter(|length| *length <= max_length && length.is_multiple_of(element_len));
+        let length = length.ok_or(FrameError::Length(declared_length))?;
+        if buffer.len() < header_len + length {
             return Ok(None);
         }
         buffer.advance(8);

@@ -9,7 +9,7 @@
 use bytes::{BufMut, BytesMut};
 
 /// Bytes of a message without its body and properties.
-const FIXED: usize = 22;
+const FIXED_FIELDS_BYTES: usize = 22;
 
 /// One message of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,25 +71,25 @@ impl<'b> Iterator for Messages<'b> {
 impl<'b> Messages<'b> {
     fn read(&mut self) -> Result<BatchMessage<'b>, BatchError> {
         let length = |field, length: i64, left| BatchError::Length { index: self.index, field, length, left };
-        let short = || length("fixed part of", FIXED as i64, self.rest.len());
-        let total = i32::from_be_bytes(*self.rest.first_chunk().ok_or_else(short)?);
+        let truncated_error = || length("fixed part of", FIXED_FIELDS_BYTES as i64, self.rest.len());
+        let total = i32::from_be_bytes(*self.rest.first_chunk().ok_or_else(truncated_error)?);
         let size = usize::try_from(total).unwrap_or(0);
-        if size < FIXED || size > self.rest.len() {
+        if size < FIXED_FIELDS_BYTES || size > self.rest.len() {
             return Err(length("total size", i64::from(total), self.rest.len()));
         }
         let (message, rest) = self.rest.split_at(size);
-        let (flag, after) = message[12..].split_first_chunk().ok_or_else(short)?;
-        let (body_length, after) = after.split_first_chunk().ok_or_else(short)?;
+        let (flag, after) = message[12..].split_first_chunk().ok_or_else(truncated_error)?;
+        let (body_length, after) = after.split_first_chunk().ok_or_else(truncated_error)?;
         let body_length = i32::from_be_bytes(*body_length);
         let (body, after) = usize::try_from(body_length)
             .ok()
             .and_then(|length| after.split_at_checked(length))
             .ok_or_else(|| length("body length", i64::from(body_length), after.len()))?;
-        let (stated, properties) =
+        let (declared_length, properties) =
             after.split_first_chunk().ok_or_else(|| length("properties length of", 2, after.len()))?;
-        let stated = i16::from_be_bytes(*stated);
-        if usize::try_from(stated).ok() != Some(properties.len()) {
-            return Err(length("properties length", i64::from(stated), properties.len()));
+        let declared_length = i16::from_be_bytes(*declared_length);
+        if usize::try_from(declared_length).ok() != Some(properties.len()) {
+            return Err(length("properties length", i64::from(declared_length), properties.len()));
         }
         self.rest = rest;
         Ok(BatchMessage { flag: i32::from_be_bytes(*flag), body, properties })
@@ -102,7 +102,7 @@ impl<'b> Messages<'b> {
 /// The properties are longer than [`LENGTH_MAX`](super::properties::LENGTH_MAX).
 pub fn encode(message: &BatchMessage<'_>, out: &mut BytesMut) -> Result<(), super::record::EncodeError> {
     let properties_length = super::record::properties_length(message.properties)?;
-    out.put_u32((FIXED + message.body.len() + message.properties.len()) as u32);
+    out.put_u32((FIXED_FIELDS_BYTES + message.body.len() + message.properties.len()) as u32);
     out.put_u64(0);
     out.put_i32(message.flag);
     out.put_u32(message.body.len() as u32);
@@ -140,22 +140,22 @@ mod tests {
         let error = |index, field, length, left| Err(BatchError::Length { index, field, length, left });
         check(&good[..good.len() - 1], error(1, "total size", 22, 21));
         check(&good[..3], error(0, "fixed part of", 22, 3));
-        let with = |at: usize, value: &[u8]| {
+        let corrupted = |at: usize, value: &[u8]| {
             let mut bad = good.clone();
             bad[at..at + value.len()].copy_from_slice(value);
             bad
         };
-        check(&with(0, &[0xFF; 4]), error(0, "total size", -1, 52));
-        check(&with(0, &[0, 0, 0, 21]), error(0, "total size", 21, 52));
-        check(&with(16, &[0x7F, 0xFF, 0xFF, 0xFF]), error(0, "body length", i64::from(i32::MAX), 10));
-        check(&with(16, &[0, 0, 0, 9]), error(0, "properties length of", 2, 1));
-        check(&with(24, &[0, 5]), error(0, "properties length", 5, 4));
+        check(&corrupted(0, &[0xFF; 4]), error(0, "total size", -1, 52));
+        check(&corrupted(0, &[0, 0, 0, 21]), error(0, "total size", 21, 52));
+        check(&corrupted(16, &[0x7F, 0xFF, 0xFF, 0xFF]), error(0, "body length", i64::from(i32::MAX), 10));
+        check(&corrupted(16, &[0, 0, 0, 9]), error(0, "properties length of", 2, 1));
+        check(&corrupted(24, &[0, 5]), error(0, "properties length", 5, 4));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn batches_come_back(parts in proptest::collection::vec((any::<i32>(), any::<Vec<u8>>(), any::<Vec<u8>>()), 0..5)) {
+        fn batches_round_trip(parts in proptest::collection::vec((any::<i32>(), any::<Vec<u8>>(), any::<Vec<u8>>()), 0..5)) {
             let body = encoded(&parts);
             let read: Result<Vec<_>, _> = messages(&body).map(|message| message.map(|m| (m.flag, m.body.to_vec(), m.properties.to_vec()))).collect();
             prop_assert_eq!(read, Ok(parts));
@@ -163,7 +163,7 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_without_panic(bytes in any::<Vec<u8>>()) {
-            prop_assert!(messages(&bytes).count() <= bytes.len() / FIXED + 1);
+            prop_assert!(messages(&bytes).count() <= bytes.len() / FIXED_FIELDS_BYTES + 1);
         }
     }
 }

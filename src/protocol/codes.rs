@@ -34,7 +34,7 @@ pub mod own {
     /// A copy whose log is about to begin late asks where the queues end (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
     /// A master that is back tells a slave to stop acting for it, and gets the messages that are in flight there (broker/ha/acting_master/handler/step_down.rs).
-    pub const STEP_BACK: i32 = 990_103;
+    pub const STEP_DOWN: i32 = 990_103;
     /// One Controller speaks to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;
 }
@@ -295,7 +295,7 @@ codes! {
 /// Ordinals of `MQVersion` that decide something.
 pub mod version {
     /// What this container announces: 5.5.0.
-    pub const OURS: i32 = V5_5_0;
+    pub const CURRENT: i32 = V5_5_0;
     /// First version whose consumers answer 221.
     pub const V3_0_7_SNAPSHOT: i32 = 28;
     /// First version whose consumers send `maxReconsumeTimes` with a message they give back.
@@ -372,8 +372,8 @@ pub mod language {
 /// 3, are put back. No request has a number of its own in the range they fall into.
 #[must_use]
 pub fn restore_truncated_request(code: i32) -> i32 {
-    let wide = code.saturating_add(3 << 16);
-    if request_name(code).is_none() && request_name(wide).is_some() { wide } else { code }
+    let untruncated = code.saturating_add(3 << 16);
+    if request_name(code).is_none() && request_name(untruncated).is_some() { untruncated } else { code }
 }
 
 #[cfg(test)]
@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_codes_come_back() {
+    fn truncated_codes_are_restored() {
         for code in 0..=300_000 {
             if request_name(code).is_some() {
                 assert_eq!(restore_truncated_request(i32::from(code as i16)), code);

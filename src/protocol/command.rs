@@ -135,8 +135,8 @@ pub struct ExtFields {
     /// Names and values, and between them whatever else the header holds that they were found in.
     text: String,
     spans: Vec<Span>,
-    /// One bit per name, see [`mark`]: a name whose bit is new has no double to look for.
-    marks: u64,
+    /// One bit per name, see [`name_bit`]: a name whose bit is new has no double to look for.
+    name_bits: u64,
 }
 
 /// Where a field stands in the text.
@@ -147,7 +147,7 @@ struct Span {
 }
 
 /// The bit of a name. The one-letter names of sends all have bits of their own.
-const fn mark(name: &[u8]) -> u64 {
+const fn name_bit(name: &[u8]) -> u64 {
     let (first, last) = match name {
         [] => (0, 0),
         [only] => (*only, *only),
@@ -160,12 +160,12 @@ impl ExtFields {
     /// No fields, with room for `fields` of them and `bytes` of text.
     #[must_use]
     pub fn with_capacity(fields: usize, bytes: usize) -> Self {
-        ExtFields { text: String::with_capacity(bytes), spans: Vec::with_capacity(fields), marks: 0 }
+        ExtFields { text: String::with_capacity(bytes), spans: Vec::with_capacity(fields), name_bits: 0 }
     }
 
     /// No fields yet, but the text of the header that they will be [found](ExtFields::found) in: one copy instead of one for each
     /// name and value. There is room for `fields` of them, and for as many bytes again of values that do not stand there as they are.
-    pub(super) fn within(header: &str, fields: usize) -> Self {
+    pub(super) fn with_header_text(header: &str, fields: usize) -> Self {
         let mut ext = ExtFields::with_capacity(fields, 2 * header.len());
         ext.text.push_str(header);
         ext
@@ -173,21 +173,21 @@ impl ExtFields {
 
     /// Sets the field whose name and value stand at these places of the [text](ExtFields::text); an earlier one of the same name goes.
     #[inline]
-    pub(super) fn found(&mut self, name: Range<usize>, value: Range<usize>) {
-        let mark = mark(&self.text.as_bytes()[name.clone()]);
-        let span = Span { name: place(name), value: place(value) };
-        if self.marks & mark != 0 {
-            self.drop_same(span);
+    pub(super) fn set_span(&mut self, name: Range<usize>, value: Range<usize>) {
+        let name_bit = name_bit(&self.text.as_bytes()[name.clone()]);
+        let span = Span { name: narrow_range(name), value: narrow_range(value) };
+        if self.name_bits & name_bit != 0 {
+            self.remove_duplicate(span);
         }
-        self.marks |= mark;
+        self.name_bits |= name_bit;
         self.spans.push(span);
     }
 
     #[cold]
-    fn drop_same(&mut self, as_new: Span) {
-        let name = self.bytes(as_new.name);
-        if let Some(same) = self.spans.iter().position(|span| self.bytes(span.name) == name) {
-            self.spans.remove(same);
+    fn remove_duplicate(&mut self, new_span: Span) {
+        let name = self.bytes(new_span.name);
+        if let Some(duplicate) = self.spans.iter().position(|span| self.bytes(span.name) == name) {
+            self.spans.remove(duplicate);
         }
     }
 
@@ -197,7 +197,7 @@ impl ExtFields {
     }
 
     /// For values that do not stand in the header as they are: they are to be added behind it.
-    pub(super) fn behind(&mut self) -> &mut String {
+    pub(super) fn text_mut(&mut self) -> &mut String {
         &mut self.text
     }
 
@@ -205,13 +205,13 @@ impl ExtFields {
     pub fn clear(&mut self) {
         self.text.clear();
         self.spans.clear();
-        self.marks = 0;
+        self.name_bits = 0;
     }
 
     /// Sets `name` to `value`.
     pub fn set(&mut self, name: &str, value: impl std::fmt::Display) {
-        self.begin(name);
-        self.finish(value);
+        self.begin_field(name);
+        self.finish_field(value);
     }
 
     /// Sets `name` to a text.
@@ -219,7 +219,7 @@ impl ExtFields {
         let start = self.text.len();
         self.text.push_str(name);
         self.text.push_str(value);
-        self.found(start..start + name.len(), start + name.len()..self.text.len());
+        self.set_span(start..start + name.len(), start + name.len()..self.text.len());
     }
 
     /// Sets `name` to a whole number.
@@ -227,27 +227,27 @@ impl ExtFields {
         self.set_text(name, itoa::Buffer::new().format(value));
     }
 
-    /// Opens a field: its name is there, its value comes with [`ExtFields::finish`].
+    /// Opens a field: its name is there, its value comes with [`ExtFields::finish_field`].
     ///
     /// Names and values come one after the other out of a parser, which cannot hold both.
-    pub(super) fn begin(&mut self, name: &str) {
+    pub(super) fn begin_field(&mut self, name: &str) {
         let start = self.text.len();
         self.text.push_str(name);
-        self.spans.push(Span { name: place(start..self.text.len()), value: (0, 0) });
+        self.spans.push(Span { name: narrow_range(start..self.text.len()), value: (0, 0) });
     }
 
     /// Closes the field opened last with this value.
-    pub(super) fn finish(&mut self, value: impl std::fmt::Display) {
+    pub(super) fn finish_field(&mut self, value: impl std::fmt::Display) {
         let start = self.text.len();
-        let wrote = write!(self.text, "{value}");
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+        let result = write!(self.text, "{value}");
+        debug_assert!(result.is_ok(), "writing into a String does not fail");
         if let Some(open) = self.spans.pop() {
-            self.found(open.name.0 as usize..open.name.1 as usize, start..self.text.len());
+            self.set_span(open.name.0 as usize..open.name.1 as usize, start..self.text.len());
         }
     }
 
     /// Drops the field opened last.
-    pub(super) fn abandon(&mut self) {
+    pub(super) fn abandon_field(&mut self) {
         if let Some(last) = self.spans.pop() {
             self.text.truncate(last.name.0 as usize);
         }
@@ -267,8 +267,8 @@ impl ExtFields {
     }
 
     fn position(&self, name: &str) -> Option<usize> {
-        let may_be_there = self.marks & mark(name.as_bytes()) != 0;
-        may_be_there.then(|| self.spans.iter().position(|span| self.bytes(span.name) == name.as_bytes())).flatten()
+        let may_be_present = self.name_bits & name_bit(name.as_bytes()) != 0;
+        may_be_present.then(|| self.spans.iter().position(|span| self.bytes(span.name) == name.as_bytes())).flatten()
     }
 
     /// All fields in the order they were set.
@@ -278,7 +278,7 @@ impl ExtFields {
 
     /// All fields, for comparison with many names.
     pub(super) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
-        self.iter().map(|(name, value)| Field { name, value, mark: mark(name.as_bytes()) })
+        self.iter().map(|(name, value)| Field { name, value, name_bit: name_bit(name.as_bytes()) })
     }
 
     /// Number of fields.
@@ -312,19 +312,19 @@ impl ExtFields {
 pub(super) struct Field<'e> {
     name: &'e str,
     pub(super) value: &'e str,
-    mark: u64,
+    name_bit: u64,
 }
 
 impl Field<'_> {
     /// Whether this is its name. Inline, so that the mark of a literal is a constant.
     #[inline(always)]
     pub(super) fn is(&self, name: &str) -> bool {
-        self.mark == mark(name.as_bytes()) && self.name == name
+        self.name_bit == name_bit(name.as_bytes()) && self.name == name
     }
 }
 
 /// A frame is at most 16 MiB, so positions fit in 32 bits.
-fn place(range: Range<usize>) -> (u32, u32) {
+fn narrow_range(range: Range<usize>) -> (u32, u32) {
     debug_assert!(range.end <= u32::MAX as usize, "{range:?} of a header");
     (range.start as u32, range.end as u32)
 }

@@ -82,12 +82,12 @@ pub fn tag_codes(expression: &str) -> Result<Option<Vec<i64>>, FilterError> {
 mod tests {
     use super::*;
 
-    fn check(expression: &str, expect: Result<Option<Vec<i64>>, FilterError>) {
-        assert_eq!(tag_codes(expression), expect, "{expression:?}");
+    fn check(expression: &str, expected: Result<Option<Vec<i64>>, FilterError>) {
+        assert_eq!(tag_codes(expression), expected, "{expression:?}");
     }
 
     #[test]
-    fn expressions() {
+    fn tag_expressions_are_parsed() {
         check("", Ok(None));
         check("*", Ok(None));
         check("A", Ok(Some(vec![65])));

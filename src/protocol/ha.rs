@@ -38,7 +38,7 @@ pub const VERSION_WITH_TERM: u16 = 2;
 pub const VERSION_OF_LEARNER: u16 = VERSION_WITH_TERM | 0x8000;
 
 /// In the place of an epoch: the frame says up to where the log is confirmed.
-const CONFIRMS: i32 = -1;
+const CONFIRM_OFFSET_MARKER: i32 = -1;
 
 /// Bytes of a slave's greeting.
 pub const HELLO_BYTES: usize = 24;
@@ -82,7 +82,7 @@ impl Dialect {
 
     /// Bytes before the body of a master's frame.
     #[must_use]
-    pub fn head_bytes(self) -> usize {
+    pub fn header_bytes(self) -> usize {
         match self {
             Dialect::Java => 12,
             Dialect::Ours => 16,
@@ -143,7 +143,7 @@ pub struct Report {
 
 /// What stands before the bytes of a master's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct TransferHeader {
     /// The epoch the bytes belong to; 0 in Java's dialect.
     pub epoch: i32,
     /// Where the bytes begin.
@@ -192,7 +192,7 @@ impl Hello {
 
     /// Whether the first bytes are those of a learner.
     #[must_use]
-    pub fn is_of_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
+    pub fn is_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
         bytes[4..6] == VERSION_OF_LEARNER.to_be_bytes()
     }
 
@@ -223,12 +223,12 @@ impl Welcome {
         let epochs = &self.epochs[self.epochs.len().saturating_sub(EPOCHS_MAX)..];
         let mut bytes = Vec::with_capacity(WELCOME_BYTES + WELCOME_TERM_BYTES + epochs.len() * EPOCH_BYTES);
         bytes.extend_from_slice(&GREETING.to_be_bytes());
-        bytes.extend_from_slice(&version(self.reign.map(|reign| reign.term)).to_be_bytes());
+        bytes.extend_from_slice(&version(self.reign.map(|leader| leader.term)).to_be_bytes());
         // At most EPOCHS_MAX.
         bytes.extend_from_slice(&u16::try_from(epochs.len()).unwrap_or(0).to_be_bytes());
         bytes.extend_from_slice(&self.end.0.to_be_bytes());
-        if let Some(reign) = self.reign {
-            bytes.extend_from_slice(&reign.encode());
+        if let Some(leader) = self.reign {
+            bytes.extend_from_slice(&leader.encode());
         }
         for epoch in epochs {
             bytes.extend_from_slice(&epoch.number.to_be_bytes());
@@ -249,12 +249,12 @@ impl Welcome {
 
     /// From the first bytes, those of a group's leader, and those of the epochs, whose number [`Welcome::epochs_in`] gave.
     #[must_use]
-    pub fn decode(head: &[u8; WELCOME_BYTES], reign: Option<&[u8; WELCOME_TERM_BYTES]>, epochs: &[u8]) -> Welcome {
+    pub fn decode(header: &[u8; WELCOME_BYTES], leader: Option<&[u8; WELCOME_TERM_BYTES]>, epochs: &[u8]) -> Welcome {
         let epoch = |bytes: &[u8]| Epoch { number: i32_at(bytes, 0), start: PhysicalOffset(i64_at(bytes, 4)) };
         Welcome {
-            end: PhysicalOffset(i64_at(head, 8)),
+            end: PhysicalOffset(i64_at(header, 8)),
             epochs: epochs.chunks_exact(EPOCH_BYTES).map(epoch).collect(),
-            reign: reign.map(LeaderInfo::decode),
+            reign: leader.map(LeaderInfo::decode),
         }
     }
 }
@@ -301,17 +301,17 @@ impl Report {
     }
 }
 
-impl Head {
+impl TransferHeader {
     /// The frame that says up to where consumers may see the log.
     #[must_use]
-    pub fn confirming(end: PhysicalOffset) -> Head {
-        Head { epoch: CONFIRMS, at: end, length: 0 }
+    pub fn confirming(end: PhysicalOffset) -> TransferHeader {
+        TransferHeader { epoch: CONFIRM_OFFSET_MARKER, at: end, length: 0 }
     }
 
     /// What it confirms, if it is such a frame.
     #[must_use]
     pub fn confirms(self) -> Option<PhysicalOffset> {
-        (self == Head::confirming(self.at)).then_some(self.at)
+        (self == TransferHeader::confirming(self.at)).then_some(self.at)
     }
 
     /// Appends it to `out`.
@@ -328,8 +328,8 @@ impl Head {
     ///
     /// # Errors
     /// [`FrameError::Length`].
-    pub fn decode(dialect: Dialect, bytes: &[u8]) -> Result<Option<Head>, FrameError> {
-        let Some(bytes) = bytes.get(..dialect.head_bytes()) else { return Ok(None) };
+    pub fn decode(dialect: Dialect, bytes: &[u8]) -> Result<Option<TransferHeader>, FrameError> {
+        let Some(bytes) = bytes.get(..dialect.header_bytes()) else { return Ok(None) };
         let (epoch, rest) = match dialect {
             Dialect::Java => (0, bytes),
             Dialect::Ours => (i32_at(bytes, 0), &bytes[4..]),
@@ -337,7 +337,7 @@ impl Head {
         let length = i32_at(rest, 8);
         match usize::try_from(length) {
             Ok(length) if length <= BODY_BYTES_MAX => {
-                Ok(Some(Head { epoch, at: PhysicalOffset(i64_at(rest, 0)), length }))
+                Ok(Some(TransferHeader { epoch, at: PhysicalOffset(i64_at(rest, 0)), length }))
             }
             _ => Err(FrameError::Length(length)),
         }
@@ -373,10 +373,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn java_frames_have_java_bytes() {
+    fn java_frames_match_the_java_layout() {
         let mut out = Vec::new();
         Report { epoch: 7, end: PhysicalOffset(0x0102_0304_0506_0708) }.encode(Dialect::Java, &mut out);
-        Head { epoch: 7, at: PhysicalOffset(9), length: 3 }.encode(Dialect::Java, &mut out);
+        TransferHeader { epoch: 7, at: PhysicalOffset(9), length: 3 }.encode(Dialect::Java, &mut out);
         let expected = [1, 2, 3, 4, 5, 6, 7, 8, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 3];
         assert_eq!(out, expected);
         assert_eq!(
@@ -384,40 +384,40 @@ mod tests {
             Some(Report { epoch: 0, end: PhysicalOffset(0x0102_0304_0506_0708) })
         );
         assert_eq!(
-            Head::decode(Dialect::Java, &out[8..]),
-            Ok(Some(Head { epoch: 0, at: PhysicalOffset(9), length: 3 }))
+            TransferHeader::decode(Dialect::Java, &out[8..]),
+            Ok(Some(TransferHeader { epoch: 0, at: PhysicalOffset(9), length: 3 }))
         );
     }
 
     #[test]
-    fn our_frames_come_back_whole_and_pieces_of_them_wait() {
+    fn native_frames_round_trip_and_partial_frames_are_incomplete() {
         let report = Report { epoch: 3, end: PhysicalOffset(77) };
-        let head = Head { epoch: 3, at: PhysicalOffset(77), length: 5 };
-        let (mut reports, mut heads) = (Vec::new(), Vec::new());
+        let header = TransferHeader { epoch: 3, at: PhysicalOffset(77), length: 5 };
+        let (mut reports, mut headers) = (Vec::new(), Vec::new());
         report.encode(Dialect::Ours, &mut reports);
-        head.encode(Dialect::Ours, &mut heads);
+        header.encode(Dialect::Ours, &mut headers);
         assert_eq!(Report::decode(Dialect::Ours, &reports), Some(report));
         assert_eq!(Report::decode(Dialect::Ours, &reports[..11]), None);
-        assert_eq!(Head::decode(Dialect::Ours, &heads), Ok(Some(head)));
-        assert_eq!(Head::decode(Dialect::Ours, &heads[..15]), Ok(None));
+        assert_eq!(TransferHeader::decode(Dialect::Ours, &headers), Ok(Some(header)));
+        assert_eq!(TransferHeader::decode(Dialect::Ours, &headers[..15]), Ok(None));
     }
 
     #[test]
     fn lengths_from_the_network_are_bounded() {
-        let head = |length: i32| [&[0; 8][..], &length.to_be_bytes()].concat();
-        assert_eq!(Head::decode(Dialect::Java, &head(-1)), Err(FrameError::Length(-1)));
-        let above = 1 + (16 << 20);
-        assert_eq!(Head::decode(Dialect::Java, &head(above)), Err(FrameError::Length(above)));
+        let header = |length: i32| [&[0; 8][..], &length.to_be_bytes()].concat();
+        assert_eq!(TransferHeader::decode(Dialect::Java, &header(-1)), Err(FrameError::Length(-1)));
+        let too_long = 1 + (16 << 20);
+        assert_eq!(TransferHeader::decode(Dialect::Java, &header(too_long)), Err(FrameError::Length(too_long)));
     }
 
     #[test]
-    fn greetings_come_back_and_are_no_offsets() {
+    fn hellos_round_trip_and_are_not_valid_offsets() {
         let check = |hello: Hello, length: usize| {
             let bytes = hello.encode();
             assert_eq!(bytes.len(), length);
-            let (head, term) = bytes.split_first_chunk().unwrap();
-            assert_eq!(Hello::has_term(head), Ok(hello.term.is_some()));
-            assert_eq!(Hello::decode(head, term.first_chunk().copied()), hello);
+            let (header, term) = bytes.split_first_chunk().unwrap();
+            assert_eq!(Hello::has_term(header), Ok(hello.term.is_some()));
+            assert_eq!(Hello::decode(header, term.first_chunk().copied()), hello);
             assert!(Report::decode(Dialect::Java, &bytes).is_some_and(|report| report.end.0 < 0));
         };
         let hello = Hello { broker: BrokerId(2), end: PhysicalOffset(1 << 33), port: 10_921, term: None };
@@ -426,19 +426,19 @@ mod tests {
     }
 
     #[test]
-    fn welcomes_come_back() {
+    fn welcomes_round_trip() {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
         let epochs = vec![epoch(1, 0), epoch(4, 300)];
-        let check = |reign: Option<LeaderInfo>| {
-            let welcome = Welcome { end: PhysicalOffset(500), epochs: epochs.clone(), reign };
+        let check = |leader: Option<LeaderInfo>| {
+            let welcome = Welcome { end: PhysicalOffset(500), epochs: epochs.clone(), reign: leader };
             let bytes = welcome.encode();
-            let (head, rest) = bytes.split_first_chunk().unwrap();
-            assert_eq!(Welcome::epochs_in(head), Ok((2, reign.is_some())));
-            let (reign, rest) = match reign {
+            let (header, rest) = bytes.split_first_chunk().unwrap();
+            assert_eq!(Welcome::epochs_in(header), Ok((2, leader.is_some())));
+            let (leader, rest) = match leader {
                 None => (None, rest),
-                Some(_) => rest.split_first_chunk().map(|(reign, rest)| (Some(reign), rest)).unwrap(),
+                Some(_) => rest.split_first_chunk().map(|(leader, rest)| (Some(leader), rest)).unwrap(),
             };
-            assert_eq!(Welcome::decode(head, reign, rest), welcome);
+            assert_eq!(Welcome::decode(header, leader, rest), welcome);
         };
         check(None);
         for requests in ["127.0.0.1:10911", "[::1]:10911"] {
@@ -447,11 +447,11 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_and_other_bytes_are_no_greetings() {
+    fn unknown_versions_and_magic_numbers_are_rejected() {
         let welcome = Welcome { end: PhysicalOffset(500), epochs: Vec::new(), reign: None }.encode();
-        let mut later: [u8; WELCOME_BYTES] = *welcome.first_chunk().unwrap();
-        later[5] = 3;
-        assert_eq!(Welcome::epochs_in(&later), Err(FrameError::Version(3)));
+        let mut newer_version: [u8; WELCOME_BYTES] = *welcome.first_chunk().unwrap();
+        newer_version[5] = 3;
+        assert_eq!(Welcome::epochs_in(&newer_version), Err(FrameError::Version(3)));
         assert_eq!(Welcome::epochs_in(&[0; WELCOME_BYTES]), Err(FrameError::Greeting));
     }
 }

@@ -11,10 +11,10 @@ fn extend(hash: i32, text: &str) -> i32 {
     let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     if text.is_ascii() {
         // Four at a time: their products need not wait for each other.
-        let of = |hash, bytes: &[u8]| bytes.iter().fold(hash, |hash, byte| step(hash, u16::from(*byte)));
-        let (fours, rest) = text.as_bytes().as_chunks::<4>();
-        return of(
-            fours.iter().fold(hash, |hash, four| hash.wrapping_mul(31_i32.pow(4)).wrapping_add(of(0, four))),
+        let hash_bytes = |hash, bytes: &[u8]| bytes.iter().fold(hash, |hash, byte| step(hash, u16::from(*byte)));
+        let (chunks, rest) = text.as_bytes().as_chunks::<4>();
+        return hash_bytes(
+            chunks.iter().fold(hash, |hash, chunk| hash.wrapping_mul(31_i32.pow(4)).wrapping_add(hash_bytes(0, chunk))),
             rest,
         );
     }
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_java_s() {
+    fn hashes_match_java() {
         check("", 0);
         check("TagA", 2598919);
         check("hello world", 1794106052);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_on_disk() {
+    fn tags_codes_and_index_hashes_match_java() {
         assert_eq!(tags_code(None), 0);
         assert_eq!(tags_code(Some("polygenelubricants")), i64::from(i32::MIN));
         assert_eq!(index_key_hash("t", "k"), string_hash("t#k").abs());

@@ -2,7 +2,7 @@
 
 const PREFIX: &str = "%LMQ%$";
 /// A queue's name is that of a folder.
-const QUEUE_BYTES_MAX: usize = 255;
+const QUEUE_NAME_BYTES_MAX: usize = 255;
 
 /// The queue of a lite topic; with an empty name, what all queues of the parent begin with.
 #[must_use]
@@ -14,9 +14,9 @@ pub fn queue_name(parent: &str, name: &str) -> String {
 #[must_use]
 pub fn split(queue: &str) -> Option<(&str, &str)> {
     let (parent, name) = queue.strip_prefix(PREFIX)?.split_once('$')?;
-    let is_harmful = |c: char| matches!(c, '$' | ',' | '@' | '/' | '\\') || c.is_control();
-    let is_name = |part: &str| !part.is_empty() && !part.contains(is_harmful);
-    (is_name(parent) && is_name(name) && queue.len() <= QUEUE_BYTES_MAX).then_some((parent, name))
+    let is_forbidden = |c: char| matches!(c, '$' | ',' | '@' | '/' | '\\') || c.is_control();
+    let is_name = |part: &str| !part.is_empty() && !part.contains(is_forbidden);
+    (is_name(parent) && is_name(name) && queue.len() <= QUEUE_NAME_BYTES_MAX).then_some((parent, name))
 }
 
 /// The parent topic of what [`queue_name`] makes of an empty name.
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_can_be_a_folder_is_a_name() {
+    fn names_must_be_valid_directory_names() {
         assert_eq!(split("%LMQ%$chat$room-1"), Some(("chat", "room-1")));
         for name in ["", "a$b", "a,b", "a@b", "../b", "a\nb", &"x".repeat(250)] {
             assert_eq!(split(&queue_name("chat", name)), None, "{name}");

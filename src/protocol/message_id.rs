@@ -21,12 +21,12 @@ pub fn encode(store_host: SocketAddr, offset: PhysicalOffset) -> String {
 
 /// Appends the id, so that those of a batch fill one text.
 pub fn encode_into(store_host: SocketAddr, offset: PhysicalOffset, out: &mut String) {
-    let place = u128::from(store_host.port()) << 64 | u128::from(offset.0.cast_unsigned());
+    let port_and_offset = u128::from(store_host.port()) << 64 | u128::from(offset.0.cast_unsigned());
     match store_host.ip() {
-        IpAddr::V4(ip) => push_hex(&(u128::from(ip.to_bits()) << 96 | place).to_be_bytes(), out),
+        IpAddr::V4(ip) => push_hex(&(u128::from(ip.to_bits()) << 96 | port_and_offset).to_be_bytes(), out),
         IpAddr::V6(ip) => {
             push_hex(&ip.octets(), out);
-            push_hex(&place.to_be_bytes()[4..], out);
+            push_hex(&port_and_offset.to_be_bytes()[4..], out);
         }
     }
 }
@@ -86,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_both_address_families() {
+    fn ipv4_and_ipv6_ids_round_trip() {
         check("127.0.0.1:10911", 258, "7F00000100002A9F0000000000000102");
         check("[::1]:10911", i64::MAX, "0000000000000000000000000000000100002A9F7FFFFFFFFFFFFFFF");
     }
 
     #[test]
-    fn other_texts_are_no_ids() {
+    fn malformed_ids_are_rejected() {
         for text in [
             "",
             "7F",

@@ -70,9 +70,9 @@ fn key_end(line: &str) -> usize {
 /// The text without escapes, and whether all could be read. One that cannot, and half a pair of surrogates alone, become U+FFFD.
 pub(crate) fn unescape(text: &str) -> (String, bool) {
     // UTF-16, because two escapes may make one character.
-    let (mut units, mut is_whole, mut characters) = (Vec::with_capacity(text.len()), true, text.chars());
+    let (mut units, mut is_valid, mut characters) = (Vec::with_capacity(text.len()), true, text.chars());
     while let Some(character) = characters.next() {
-        let meant = match (character == '\\').then(|| characters.next()).flatten() {
+        let unescaped = match (character == '\\').then(|| characters.next()).flatten() {
             Some('t') => '\t',
             Some('n') => '\n',
             Some('r') => '\r',
@@ -80,15 +80,15 @@ pub(crate) fn unescape(text: &str) -> (String, bool) {
             Some('u') => {
                 let digits: Vec<_> = characters.by_ref().take(4).filter_map(|digit| digit.to_digit(16)).collect();
                 let unit = (digits.len() == 4).then(|| digits.iter().fold(0, |unit, digit| unit << 4 | *digit as u16));
-                is_whole &= unit.is_some();
+                is_valid &= unit.is_some();
                 units.push(unit.unwrap_or(0xfffd));
                 continue;
             }
             other => other.unwrap_or(character),
         };
-        units.extend_from_slice(meant.encode_utf16(&mut [0; 2]));
+        units.extend_from_slice(unescaped.encode_utf16(&mut [0; 2]));
     }
-    (String::from_utf16_lossy(&units), is_whole)
+    (String::from_utf16_lossy(&units), is_valid)
 }
 
 /// One `key=value` line per pair.
@@ -113,7 +113,7 @@ pub fn write<'p>(pairs: impl IntoIterator<Item = (&'p str, &'p str)>) -> String 
     text
 }
 
-fn escape(character: char, has_meaning: bool, text: &mut String) {
+fn escape(character: char, is_special: bool, text: &mut String) {
     match character {
         '\\' => text.push_str("\\\\"),
         '\n' => text.push_str("\\n"),
@@ -121,7 +121,7 @@ fn escape(character: char, has_meaning: bool, text: &mut String) {
         '\t' => text.push_str("\\t"),
         '\u{c}' => text.push_str("\\f"),
         _ => {
-            if has_meaning {
+            if is_special {
                 text.push('\\');
             }
             text.push(character);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_as_java_reads_them() {
+    fn parsing_matches_java() {
         check("", &[]);
         check("# a=b\n  ! c=d\n\n \t\n", &[]);
         check("a=b\r\nc:d\ne f", &[("a", "b"), ("c", "d"), ("e", "f")]);
@@ -156,7 +156,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn pairs_come_back(pairs in proptest::collection::vec(("\\PC{1,6}|[ =:#!\\\\\t\n]{1,4}", "\\PC{0,6}|[ =:#!\\\\\t\n\r]{0,4}"), 0..5)) {
+        fn pairs_round_trip(pairs in proptest::collection::vec(("\\PC{1,6}|[ =:#!\\\\\t\n]{1,4}", "\\PC{0,6}|[ =:#!\\\\\t\n\r]{0,4}"), 0..5)) {
             let text = write(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())));
             prop_assert_eq!(parse(&text), Ok(pairs));
         }

@@ -46,8 +46,8 @@ impl RecallHandle {
     /// It is not of that form.
     pub fn decode(text: &str) -> Result<RecallHandle, InvalidHandle> {
         let text = BASE64.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(InvalidHandle)?;
-        let words: Vec<&str> = text.splitn(5, ' ').collect();
-        let ["v1", topic, broker, time, unique_key] = words[..] else { return Err(InvalidHandle) };
+        let fields: Vec<&str> = text.splitn(5, ' ').collect();
+        let ["v1", topic, broker, time, unique_key] = fields[..] else { return Err(InvalidHandle) };
         // The key becomes the value of a property.
         if unique_key.is_empty() || unique_key.contains(['\u{1}', '\u{2}']) {
             return Err(InvalidHandle);
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_handle_is_refused() {
+    fn malformed_handles_are_rejected() {
         for text in ["", "v2 t b 1 k", "v1 t b 1", "v1 t b 1 ", "v1 t b soon k", "v1 t b 1 k\u{2}"] {
             assert_eq!(RecallHandle::decode(&BASE64.encode(text)), Err(InvalidHandle), "{text:?}");
         }
@@ -74,7 +74,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn a_handle_comes_back_with_or_without_padding(topic in "[!-~]{1,9}", time: i64, unique_key in "[ -~]{1,40}") {
+        fn a_handle_round_trips_with_or_without_padding(topic in "[!-~]{1,9}", time: i64, unique_key in "[ -~]{1,40}") {
             let handle = RecallHandle { topic, broker: "b".to_owned(), time: Millis(time), unique_key };
             let text = handle.encode();
             prop_assert_eq!(RecallHandle::decode(&text), Ok(handle.clone()));

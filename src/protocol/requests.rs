@@ -1,6 +1,6 @@
 //! What is served here: by port and code, what a request competes with, and what its server needs for it.
 //!
-//! Admission takes lanes from here, and a broker that joins its group, copies another one or does not lead refuses what [`Needs`] more than it
+//! Admission takes lanes from here, and a broker that joins its group, copies another one or does not lead refuses what [`Requirement`] more than it
 //! has. A new request is a line here and one in its port's handler; `tests/integration/container/requests.rs` sends every code to every port and finds
 //! out who forgot either. A code without a line is answered with `REQUEST_CODE_NOT_SUPPORTED`, in Java's words.
 
@@ -65,7 +65,7 @@ impl Lane {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Needs {
+pub enum Requirement {
     /// Nothing: any broker says what it knows.
     Nothing,
     /// A log that takes new messages.
@@ -93,17 +93,17 @@ pub enum Needs {
 /// On what terms a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Terms {
+pub struct RequestPolicy {
     /// What it competes with.
     pub lane: Lane,
     /// What its server needs for it.
-    pub needs: Needs,
+    pub needs: Requirement,
 }
 
 /// Of a code that nobody serves: it is only refused.
-impl Default for Terms {
-    fn default() -> Terms {
-        Terms { lane: Lane::Control, needs: Needs::Nothing }
+impl Default for RequestPolicy {
+    fn default() -> RequestPolicy {
+        RequestPolicy { lane: Lane::Control, needs: Requirement::Nothing }
     }
 }
 
@@ -113,7 +113,7 @@ impl Port {
 
     /// On what terms a request is served at this port; `None` when it is not.
     #[must_use]
-    pub fn terms(self, code: i32) -> Option<Terms> {
+    pub fn policy(self, code: i32) -> Option<RequestPolicy> {
         match self {
             Port::Broker => broker(code),
             Port::NameServer => name_server(code),
@@ -123,7 +123,7 @@ impl Port {
     }
 }
 
-/// One port's lines as a function; a code listed twice would not compile. A line without columns has [`Terms::default`].
+/// One port's lines as a function; a code listed twice would not compile. A line without columns has [`RequestPolicy::default`].
 macro_rules! table {
     ($(#[$doc:meta])* $port:ident { $($code:path $(| $lane:ident | $needs:ident)?;)* }) => {
         $(#[$doc])*
@@ -237,7 +237,7 @@ table! {
         GET_ALL_DELAY_OFFSET                     | Control | Source;
         own::WATCH_TABLES                        | Control | Source;
         own::QUEUE_ENDS                          | Control | Source;
-        own::STEP_BACK                           | Control | Nothing;
+        own::STEP_DOWN                           | Control | Nothing;
         GET_ALL_MESSAGE_REQUEST_MODE             | Control | Nothing;
         GET_TIMER_CHECK_POINT                    | Control | Nothing;
         GET_TIMER_METRICS                        | Control | Nothing;
@@ -319,7 +319,7 @@ mod tests {
     use crate::protocol::codes::request_name;
 
     /// What Java asks of clients.
-    const OF_CLIENTS: [i32; 6] = [
+    const SERVED_BY_CLIENTS: [i32; 6] = [
         CHECK_TRANSACTION_STATE,
         NOTIFY_CONSUMER_IDS_CHANGED,
         RESET_CONSUMER_CLIENT_OFFSET,
@@ -329,7 +329,7 @@ mod tests {
     ];
 
     /// What no server of Java 5.5.0 answers either: codes without a sender, and those of access lists before 5.3.
-    const OF_NOBODY: [i32; 19] = [
+    const UNUSED_IN_JAVA: [i32; 19] = [
         QUERY_BROKER_OFFSET,
         GET_TOPIC_CONFIG_LIST,
         GET_TOPIC_NAME_LIST,
@@ -352,7 +352,7 @@ mod tests {
     ];
 
     /// What Java serves and this program refuses.
-    const REFUSED: &[&[i32]] = &[
+    const UNSUPPORTED: &[&[i32]] = &[
         // POP in RocksDB.
         &[POP_ROLLBACK],
         // Access.
@@ -381,13 +381,13 @@ mod tests {
     ];
 
     #[test]
-    fn every_code_of_java_has_its_place() {
-        let elsewhere = || OF_CLIENTS.iter().chain(&OF_NOBODY).chain(REFUSED.iter().copied().flatten());
+    fn every_java_request_code_is_served_or_listed() {
+        let not_served = || SERVED_BY_CLIENTS.iter().chain(&UNUSED_IN_JAVA).chain(UNSUPPORTED.iter().copied().flatten());
         for code in 0..=300_000 {
             let Some(name) = request_name(code) else { continue };
-            let served = usize::from(Port::ALL.iter().any(|port| port.terms(code).is_some()));
-            let places = served + elsewhere().filter(|other| **other == code).count();
-            assert_eq!(places, 1, "{name} ({code}) is served, or stands in one of the lists above");
+            let served = usize::from(Port::ALL.iter().any(|port| port.policy(code).is_some()));
+            let occurrences = served + not_served().filter(|other| **other == code).count();
+            assert_eq!(occurrences, 1, "{name} ({code}) is served, or stands in one of the lists above");
         }
     }
 }

@@ -1,34 +1,34 @@
 //! Where separators stand, eight bytes at a glance: headers and properties are looked through for every message.
 
-const EACH: u64 = u64::from_le_bytes([1; 8]);
-const HIGHEST: u64 = EACH << 7;
+const LOW_BITS: u64 = u64::from_le_bytes([1; 8]);
+const HIGH_BITS: u64 = LOW_BITS << 7;
 
 /// Marks the bytes of a word that are below `limit`, at most 128. The lowest mark is always right; a borrow may set false ones above it.
 #[inline]
-pub(super) fn below(word: u64, limit: u8) -> u64 {
-    word.wrapping_sub(EACH * u64::from(limit)) & !word & HIGHEST
+pub(super) fn mask_below(word: u64, limit: u8) -> u64 {
+    word.wrapping_sub(LOW_BITS * u64::from(limit)) & !word & HIGH_BITS
 }
 
 /// Marks the bytes of a word that are `byte`, with the same reservation.
 #[inline]
-pub(super) fn equal(word: u64, byte: u8) -> u64 {
-    below(word ^ (EACH * u64::from(byte)), 1)
+pub(super) fn mask_equal(word: u64, byte: u8) -> u64 {
+    mask_below(word ^ (LOW_BITS * u64::from(byte)), 1)
 }
 
 /// The first byte from `start` on that `marks` finds; it may look for anything but 0xff, with which the last word is filled up.
 #[inline]
-pub(super) fn position(bytes: &[u8], start: usize, marks: impl Fn(u64) -> u64) -> Option<usize> {
+pub(super) fn position(bytes: &[u8], start: usize, mask_of: impl Fn(u64) -> u64) -> Option<usize> {
     let mut at = start;
     while let Some(word) = bytes.get(at..)?.first_chunk() {
-        let found = marks(u64::from_le_bytes(*word));
-        if found != 0 {
-            return Some(at + found.trailing_zeros() as usize / 8);
+        let mask = mask_of(u64::from_le_bytes(*word));
+        if mask != 0 {
+            return Some(at + mask.trailing_zeros() as usize / 8);
         }
         at += 8;
     }
     let rest = &bytes[at..];
-    let found = marks(rest.iter().rfold(u64::MAX, |word, byte| word << 8 | u64::from(*byte)));
-    (found != 0).then(|| at + found.trailing_zeros() as usize / 8)
+    let mask = mask_of(rest.iter().rfold(u64::MAX, |word, byte| word << 8 | u64::from(*byte)));
+    (mask != 0).then(|| at + mask.trailing_zeros() as usize / 8)
 }
 
 #[cfg(test)]
@@ -40,10 +40,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn eight_at_once_find_what_one_after_the_other_would(
+        fn word_scan_matches_bytewise_scan(
             bytes in proptest::collection::vec(prop_oneof![any::<u8>(), 0x1e..=0x23u8, 0x7f..=0x81u8], 0..20),
         ) {
-            let marks = |word| below(word, 0x20) | equal(word, b'"');
+            let marks = |word| mask_below(word, 0x20) | mask_equal(word, b'"');
             let expected = bytes.iter().position(|byte| matches!(byte, b'"' | 0..0x20));
             prop_assert_eq!(position(&bytes, 0, marks), expected);
         }

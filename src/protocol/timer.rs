@@ -8,7 +8,7 @@ use super::properties::{self, key};
 pub struct Properties<'p> {
     delay_seconds: Option<&'p str>,
     delay_millis: Option<&'p str>,
-    deliver: Option<&'p str>,
+    deliver_at_millis: Option<&'p str>,
     /// `TIMER_OUT_MS`: a broker has given it a slot.
     pub slot: Option<&'p str>,
     /// `REAL_TOPIC`.
@@ -24,38 +24,38 @@ pub struct Properties<'p> {
 impl<'p> Properties<'p> {
     /// Reads them.
     #[must_use]
-    pub fn of(stored: &'p [u8]) -> Properties<'p> {
-        let mut found = Properties::default();
+    pub fn parse(stored: &'p [u8]) -> Properties<'p> {
+        let mut parsed = Properties::default();
         for (name, value) in properties::pairs(stored) {
             let field = match std::str::from_utf8(name).unwrap_or_default() {
-                key::TIMER_DELAY_SEC => &mut found.delay_seconds,
-                key::TIMER_DELAY_MS => &mut found.delay_millis,
-                key::TIMER_DELIVER_MS => &mut found.deliver,
-                key::TIMER_OUT_MS => &mut found.slot,
-                key::REAL_TOPIC => &mut found.topic,
-                key::UNIQ_KEY => &mut found.unique_key,
-                key::TIMER_DEL_UNIQKEY => &mut found.recalls,
-                key::TIMER_ROLL_TIMES => &mut found.rolled,
+                key::TIMER_DELAY_SEC => &mut parsed.delay_seconds,
+                key::TIMER_DELAY_MS => &mut parsed.delay_millis,
+                key::TIMER_DELIVER_MS => &mut parsed.deliver_at_millis,
+                key::TIMER_OUT_MS => &mut parsed.slot,
+                key::REAL_TOPIC => &mut parsed.topic,
+                key::UNIQ_KEY => &mut parsed.unique_key,
+                key::TIMER_DEL_UNIQKEY => &mut parsed.recalls,
+                key::TIMER_ROLL_TIMES => &mut parsed.rolled,
                 _ => continue,
             };
             *field = std::str::from_utf8(value).ok();
         }
-        found
+        parsed
     }
 
     /// Whether the producer has asked for a time of delivery.
     #[must_use]
-    pub fn names_time(&self) -> bool {
-        self.delay_seconds.or(self.delay_millis).or(self.deliver).is_some()
+    pub fn has_delivery_time(&self) -> bool {
+        self.delay_seconds.or(self.delay_millis).or(self.deliver_at_millis).is_some()
     }
 
     /// That time, of a message that is stored at `stored`; none when it is no number.
     #[must_use]
-    pub fn time(&self, stored: Millis) -> Option<Millis> {
+    pub fn delivery_time(&self, stored: Millis) -> Option<Millis> {
         Some(match (self.delay_seconds, self.delay_millis) {
             (Some(seconds), _) => stored.plus(seconds.parse::<i64>().ok()?.saturating_mul(1_000)),
             (None, Some(millis)) => stored.plus(millis.parse().ok()?),
-            (None, None) => Millis(self.deliver?.parse().ok()?),
+            (None, None) => Millis(self.deliver_at_millis?.parse().ok()?),
         })
     }
 }

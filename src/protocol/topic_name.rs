@@ -74,7 +74,7 @@ pub const LITE_JOURNAL_GROUP: &str = "CID_RMQ_SYS_LITE_JOURNAL";
 /// Replies to requests, after the cluster and an underscore.
 pub const REPLY_SUFFIX: &str = "REPLY_TOPIC";
 
-const SYSTEM: [&str; 12] = [
+const SYSTEM_TOPICS: [&str; 12] = [
     AUTO_CREATE,
     SCHEDULE,
     BENCHMARK,
@@ -89,7 +89,7 @@ const SYSTEM: [&str; 12] = [
     ROCKSDB_OFFSET,
 ];
 
-const NOT_TO_SEND: [&str; 14] = [
+const SEND_FORBIDDEN_TOPICS: [&str; 14] = [
     TOPIC_TOMBSTONES,
     LITE_JOURNAL,
     TIMER_PROGRESS,
@@ -176,19 +176,19 @@ fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
 /// Whether the topic belongs to the system. A broker adds its cluster's and its own name.
 #[must_use]
 pub fn is_system(topic: &str) -> bool {
-    topic.starts_with(SYSTEM_PREFIX) || SYSTEM.contains(&topic)
+    topic.starts_with(SYSTEM_PREFIX) || SYSTEM_TOPICS.contains(&topic)
 }
 
 /// The fixed system topics.
 #[must_use]
 pub fn system_topics() -> &'static [&'static str] {
-    &SYSTEM
+    &SYSTEM_TOPICS
 }
 
 /// Whether clients may not send to the topic.
 #[must_use]
 pub fn is_forbidden_to_send(topic: &str) -> bool {
-    NOT_TO_SEND.contains(&topic)
+    SEND_FORBIDDEN_TOPICS.contains(&topic)
 }
 
 /// Whether this is a group's retry topic.
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_keeps_some_topics() {
+    fn system_topics_are_reserved() {
         assert!(is_system("rmq_sys_anything") && is_system(SCHEDULE) && !is_system("orders"));
         assert!(is_forbidden_to_send(SELF_TEST) && !is_forbidden_to_send(BENCHMARK));
     }

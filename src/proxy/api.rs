@@ -34,7 +34,7 @@ mod generated {
 impl Duration {
     /// So many milliseconds.
     #[must_use]
-    pub fn of_millis(millis: i64) -> Duration {
+    pub fn from_millis(millis: i64) -> Duration {
         Duration { seconds: millis / 1_000, nanos: (millis % 1_000) as i32 * 1_000_000 }
     }
 
@@ -47,14 +47,14 @@ impl Duration {
 
 impl From<std::time::Duration> for Duration {
     fn from(time: std::time::Duration) -> Duration {
-        Duration::of_millis(crate::protocol::ids::millis(time))
+        Duration::from_millis(crate::protocol::ids::millis(time))
     }
 }
 
 impl From<Millis> for Timestamp {
     /// Clients throw on a time after the year 9999, and would never get past the message that has it.
     fn from(time: Millis) -> Timestamp {
-        let Duration { seconds, nanos } = Duration::of_millis(time.0.clamp(0, 253_402_300_799_999));
+        let Duration { seconds, nanos } = Duration::from_millis(time.0.clamp(0, 253_402_300_799_999));
         Timestamp { seconds, nanos }
     }
 }

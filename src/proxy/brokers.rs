@@ -18,48 +18,48 @@ use crate::protocol::json;
 use crate::remoting::{CallError, Client, Connection, Service};
 
 /// How long a server may take for an answer.
-pub(super) const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The same while there is another one to turn to; clients give up after three seconds by default.
-pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Broker names that are remembered.
-const NAMES_MAX: usize = 4_096;
+const BROKER_NAMES_MAX: usize = 4_096;
 
 /// Connections of one kind to a broker. The next is opened when those before it are full, as calls that share one share its writes.
-const LANES: usize = 16;
+const POOL_SIZE: usize = 16;
 
 /// Calls on one of them.
-const CALLS_PER_LANE: usize = 512;
+const CALLS_PER_CONNECTION: usize = 512;
 
 /// How long sends avoid a broker that has failed.
-const AVOIDED_FOR: Duration = Duration::from_secs(10);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Sends have connections of their own.
 #[derive(Clone, Copy)]
-enum Kind {
+enum CallKind {
     Send,
     Other,
 }
 
-type Answer = Result<Command, Error>;
+type CallResult = Result<Command, Error>;
 
 /// By kind and lane.
-type Lanes<T> = [[T; LANES]; 2];
+type Pools<T> = [[T; POOL_SIZE]; 2];
 
-fn lanes<T>(make: &dyn Fn() -> T) -> Lanes<T> {
+fn new_pools<T>(make: &dyn Fn() -> T) -> Pools<T> {
     std::array::from_fn(|_| std::array::from_fn(|_| make()))
 }
 
 /// The connections to brokers.
 pub(super) struct Brokers {
-    clients: Lanes<Client>,
+    clients: Pools<Client>,
     /// By broker name, so that one that hangs takes nothing from the others.
-    room: Mutex<HashMap<Arc<str>, Arc<Lanes<Semaphore>>>>,
+    permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
     /// Opens the links of single clients.
-    links: Client,
+    link_client: Client,
     /// Addresses, each with the time until which it is avoided.
-    failed: Mutex<Vec<(Arc<str>, Duration)>>,
+    failed_until: Mutex<Vec<(Arc<str>, Duration)>>,
     routes: Arc<Routes>,
     clock: Arc<dyn Clock>,
 }
@@ -68,32 +68,32 @@ impl Brokers {
     pub(super) fn new(client: &dyn Fn() -> Client, routes: &Arc<Routes>, clock: &Arc<dyn Clock>) -> Brokers {
         let (routes, clock) = (Arc::clone(routes), Arc::clone(clock));
         Brokers {
-            clients: lanes(client),
-            room: Mutex::default(),
-            links: client(),
-            failed: Mutex::default(),
+            clients: new_pools(client),
+            permits: Mutex::default(),
+            link_client: client(),
+            failed_until: Mutex::default(),
             routes,
             clock,
         }
     }
 
     /// Has a message stored.
-    pub(super) fn send(&self, master: &Master, command: Command, patience: Duration) -> impl Future<Output = Answer> {
-        self.call(Kind::Send, master, command, patience)
+    pub(super) fn send(&self, master: &Master, command: Command, timeout: Duration) -> impl Future<Output = CallResult> {
+        self.call(CallKind::Send, master, command, timeout)
     }
 
     /// Any other request that is answered at once.
-    pub(super) fn ask(&self, master: &Master, command: Command) -> impl Future<Output = Answer> {
-        self.ask_within(master, command, ANSWER_PATIENCE)
+    pub(super) fn request(&self, master: &Master, command: Command) -> impl Future<Output = CallResult> {
+        self.request_with_timeout(master, command, RESPONSE_TIMEOUT)
     }
 
-    pub(super) fn ask_within(
+    pub(super) fn request_with_timeout(
         &self,
         master: &Master,
         command: Command,
-        patience: Duration,
-    ) -> impl Future<Output = Answer> {
-        self.call(Kind::Other, master, command, patience)
+        timeout: Duration,
+    ) -> impl Future<Output = CallResult> {
+        self.call(CallKind::Other, master, command, timeout)
     }
 
     /// A connection for the client at `from` alone.
@@ -103,43 +103,43 @@ impl Brokers {
         from: SocketAddr,
         service: Arc<dyn Service>,
     ) -> Result<Connection, Error> {
-        self.meet(master);
-        self.noting(master, self.links.connect_for(&master.address, from, &service).await.map_err(Error::from))
+        self.permits_for(master);
+        self.record_outcome(master, self.link_client.connect_for(&master.address, from, &service).await.map_err(Error::from))
     }
 
-    pub(super) fn is_well(&self, master: &Master) -> bool {
-        !locked(&self.failed)
+    pub(super) fn is_healthy(&self, master: &Master) -> bool {
+        !locked(&self.failed_until)
             .iter()
             .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
     }
 
     /// Whether a broker of this name was ever called.
-    pub(super) fn has_met(&self, name: &str) -> bool {
-        locked(&self.room).contains_key(name)
+    pub(super) fn was_contacted(&self, name: &str) -> bool {
+        locked(&self.permits).contains_key(name)
     }
 
-    fn meet(&self, master: &Master) -> Arc<Lanes<Semaphore>> {
-        let mut room = locked(&self.room);
-        if room.len() >= NAMES_MAX {
-            room.retain(|_, lanes| Arc::strong_count(lanes) > 1);
+    fn permits_for(&self, master: &Master) -> Arc<Pools<Semaphore>> {
+        let mut permits = locked(&self.permits);
+        if permits.len() >= BROKER_NAMES_MAX {
+            permits.retain(|_, pools| Arc::strong_count(pools) > 1);
         }
-        let empty = || Arc::new(lanes(&|| Semaphore::new(CALLS_PER_LANE)));
-        Arc::clone(room.entry(Arc::clone(&master.name)).or_insert_with(empty))
+        let empty = || Arc::new(new_pools(&|| Semaphore::new(CALLS_PER_CONNECTION)));
+        Arc::clone(permits.entry(Arc::clone(&master.name)).or_insert_with(empty))
     }
 
-    async fn call(&self, kind: Kind, master: &Master, command: Command, patience: Duration) -> Answer {
-        let room = self.meet(master);
-        let mut lanes = self.clients[kind as usize].iter().zip(&room[kind as usize]);
-        let Some((client, _call)) = lanes.find_map(|(client, room)| Some((client, room.try_acquire().ok()?))) else {
+    async fn call(&self, kind: CallKind, master: &Master, command: Command, timeout: Duration) -> CallResult {
+        let permits = self.permits_for(master);
+        let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
+        let Some((client, _permit)) = connections.find_map(|(client, permits)| Some((client, permits.try_acquire().ok()?))) else {
             let reason = format!("flow limit; too many calls wait for {}", master.name);
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
-        let answer = client.call(&master.address, command, patience).await;
-        self.noting(master, answer.map_err(Error::from).and_then(success))
+        let result = client.call(&master.address, command, timeout).await;
+        self.record_outcome(master, result.map_err(Error::from).and_then(ensure_success))
     }
 
     /// Passes an outcome on, and remembers if it says that the broker is gone or leads no longer.
-    fn noting<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
+    fn record_outcome<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
         use response::{NO_PERMISSION, SERVICE_NOT_AVAILABLE, SLAVE_NOT_AVAILABLE};
         let has_failed = matches!(
             outcome,
@@ -147,10 +147,10 @@ impl Brokers {
                 | Error::Broker { code: SERVICE_NOT_AVAILABLE | SLAVE_NOT_AVAILABLE | NO_PERMISSION, .. })
         );
         if has_failed {
-            let (now, mut failed) = (self.clock.monotonic(), locked(&self.failed));
-            failed.retain(|(address, until)| *address != master.address && now < *until);
-            failed.push((Arc::clone(&master.address), now + AVOIDED_FOR));
-            self.routes.expire();
+            let (now, mut failed_until) = (self.clock.monotonic(), locked(&self.failed_until));
+            failed_until.retain(|(address, until)| *address != master.address && now < *until);
+            failed_until.push((Arc::clone(&master.address), now + FAILURE_BACKOFF));
+            self.routes.refresh_sooner();
         }
         outcome
     }
@@ -164,17 +164,17 @@ pub(super) fn command(code: i32, header: impl FnOnce(&mut ExtFields)) -> Command
 }
 
 /// A request or response that is all body.
-pub(super) fn with_body(code: i32, body: &impl serde::Serialize) -> Command {
+pub(super) fn command_with_body(code: i32, body: &impl serde::Serialize) -> Command {
     Command { code, body: json::to_java(body).into(), ..Command::default() }
 }
 
-pub(super) fn success(answer: Command) -> Result<Command, Error> {
-    match answer.code {
-        response::SUCCESS => Ok(answer),
-        code => Err(Error::Broker { code, remark: answer.remark.unwrap_or_default() }),
+pub(super) fn ensure_success(response: Command) -> Result<Command, Error> {
+    match response.code {
+        response::SUCCESS => Ok(response),
+        code => Err(Error::Broker { code, remark: response.remark.unwrap_or_default() }),
     }
 }
 
-pub(super) fn body_of<T: DeserializeOwned>(answer: Command) -> Result<T, Error> {
-    json::from_java(&success(answer)?.body.to_bytes()).map_err(Error::unreadable)
+pub(super) fn decode_body<T: DeserializeOwned>(response: Command) -> Result<T, Error> {
+    json::from_java(&ensure_success(response)?.body.to_bytes()).map_err(Error::malformed_response)
 }

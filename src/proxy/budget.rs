@@ -8,14 +8,14 @@ use bytes::Bytes;
 use super::Error;
 
 /// What a connection may hold whatever the others do.
-const GUARANTEED: usize = 64 * 1024;
+const GUARANTEED_BYTES: usize = 64 * 1024;
 
 /// Small responses of a connection's streams that wait on no account: a transaction's check gets past large messages.
-const SMALL_MAX: usize = 32;
+const SMALL_RESPONSES_MAX: usize = 32;
 
 /// The bytes of all connections.
 pub(super) struct Budget {
-    key: &'static str,
+    limit_name: &'static str,
     limit: usize,
     held: AtomicUsize,
 }
@@ -24,7 +24,7 @@ pub(super) struct Budget {
 pub(super) struct Account {
     budget: Arc<Budget>,
     held: AtomicUsize,
-    small: AtomicUsize,
+    small_responses: AtomicUsize,
 }
 
 /// Those of one request or response, until it is dropped.
@@ -34,12 +34,12 @@ pub(super) struct Charge {
 }
 
 impl Budget {
-    pub(super) fn new(key: &'static str, limit: usize) -> Arc<Budget> {
-        Arc::new(Budget { key, limit, held: AtomicUsize::new(0) })
+    pub(super) fn new(limit_name: &'static str, limit: usize) -> Arc<Budget> {
+        Arc::new(Budget { limit_name, limit, held: AtomicUsize::new(0) })
     }
 
     pub(super) fn account(self: &Arc<Self>) -> Arc<Account> {
-        Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0), small: AtomicUsize::new(0) })
+        Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0), small_responses: AtomicUsize::new(0) })
     }
 
     pub(super) fn held(&self) -> usize {
@@ -59,10 +59,10 @@ impl Account {
         Ok(charge.attach(content))
     }
 
-    /// The same, but for the first [`SMALL_MAX`].
+    /// The same, but for the first [`SMALL_RESPONSES_MAX`].
     pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
-        match self.small.fetch_update(Relaxed, Relaxed, |small| (small < SMALL_MAX).then_some(small + 1)) {
-            Ok(_) => Ok(Bytes::from_owner(Small { content, account: Arc::clone(self) })),
+        match self.small_responses.fetch_update(Relaxed, Relaxed, |small| (small < SMALL_RESPONSES_MAX).then_some(small + 1)) {
+            Ok(_) => Ok(Bytes::from_owner(SmallBuffer { content, account: Arc::clone(self) })),
             Err(_) => self.hold(content),
         }
     }
@@ -75,10 +75,10 @@ impl Account {
 impl Charge {
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let Account { budget, held, .. } = &*self.account;
-        let (own, all) = (held.load(Relaxed) + bytes, budget.held());
+        let (account_total, budget_total) = (held.load(Relaxed) + bytes, budget.held());
         // A message above the limit passes when it is alone, or it would block its queue for ever.
-        if all > 0 && own > GUARANTEED.max(budget.limit.saturating_sub(all)) {
-            return Err(Error::Busy(budget.key));
+        if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
+            return Err(Error::Busy(budget.limit_name));
         }
         held.fetch_add(bytes, Relaxed);
         budget.held.fetch_add(bytes, Relaxed);
@@ -94,7 +94,7 @@ impl Charge {
 
     /// Lets the charge end with `content`, wherever that is handed.
     pub(super) fn attach(self, content: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Charged { content, _charge: self })
+        Bytes::from_owner(ChargedBuffer { content, _charge: self })
     }
 }
 
@@ -104,31 +104,31 @@ impl Drop for Charge {
     }
 }
 
-struct Charged {
+struct ChargedBuffer {
     content: Vec<u8>,
     _charge: Charge,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for ChargedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.content
     }
 }
 
-struct Small {
+struct SmallBuffer {
     content: Vec<u8>,
     account: Arc<Account>,
 }
 
-impl AsRef<[u8]> for Small {
+impl AsRef<[u8]> for SmallBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.content
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallBuffer {
     fn drop(&mut self) {
-        self.account.small.fetch_sub(1, Relaxed);
+        self.account.small_responses.fetch_sub(1, Relaxed);
     }
 }
 
@@ -137,11 +137,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_leaves_as_much_as_it_takes() {
-        let budget = Budget::new("the limit", 16 * GUARANTEED);
+    fn a_connection_may_hold_only_as_much_as_it_leaves_free() {
+        let budget = Budget::new("the limit", 16 * GUARANTEED_BYTES);
         let take_all = |_| {
             let account = budget.account();
-            std::iter::from_fn(|| account.hold(vec![0; GUARANTEED]).ok()).collect()
+            std::iter::from_fn(|| account.hold(vec![0; GUARANTEED_BYTES]).ok()).collect()
         };
         let taken: [Vec<Bytes>; 6] = std::array::from_fn(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
@@ -150,11 +150,11 @@ mod tests {
     }
 
     #[test]
-    fn some_small_responses_pass_a_full_account() {
-        let account = Budget::new("key", GUARANTEED).account();
-        let _large = account.hold(vec![0; GUARANTEED]).unwrap();
-        let mut small: Vec<_> = std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_MAX).collect();
-        assert_eq!(small.len(), SMALL_MAX);
+    fn a_full_account_still_allows_some_small_responses() {
+        let account = Budget::new("key", GUARANTEED_BYTES).account();
+        let _large = account.hold(vec![0; GUARANTEED_BYTES]).unwrap();
+        let mut small: Vec<_> = std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
+        assert_eq!(small.len(), SMALL_RESPONSES_MAX);
         small.pop();
         assert!(account.hold_small(vec![0]).is_ok());
     }

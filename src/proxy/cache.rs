@@ -14,13 +14,13 @@ use super::{Error, locked};
 const ENTRIES_MAX: usize = 20_000;
 
 /// How long a caller waits for an answer when there is none yet.
-const LOAD_PATIENCE: Duration = Duration::from_secs(30);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long it waits for a newer one; clients give up after three seconds.
-const REFRESH_PATIENCE: Duration = Duration::from_secs(1);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A question on its way. Boxed, as it is rare and would make the future of every call large.
-pub(super) type Loading<'a, V> = Pin<Box<dyn Future<Output = Result<V, Error>> + Send + 'a>>;
+pub(super) type LoadFuture<'a, V> = Pin<Box<dyn Future<Output = Result<V, Error>> + Send + 'a>>;
 
 /// Answers by name. That something does not exist is not kept, so it is found as soon as it is made.
 pub(super) struct Cache<V> {
@@ -29,7 +29,7 @@ pub(super) struct Cache<V> {
 
 struct Entry<V> {
     value: Arc<OnceCell<V>>,
-    asked: Duration,
+    requested_at: Duration,
 }
 
 impl<V> Default for Cache<V> {
@@ -44,29 +44,29 @@ impl<V: Clone> Cache<V> {
         &self,
         name: &str,
         now: Duration,
-        age: Duration,
-        load: impl FnOnce() -> Loading<'a, V>,
+        max_age: Duration,
+        load: impl FnOnce() -> LoadFuture<'a, V>,
     ) -> Result<V, Error> {
-        let (cell, is_due) = self.entry(name, now, age);
+        let (cell, needs_refresh) = self.entry(name, now, max_age);
         match cell.get() {
-            Some(known) if !is_due => Ok(known.clone()),
-            _ => Box::pin(self.ask(name, &cell, load())).await,
+            Some(cached) if !needs_refresh => Ok(cached.clone()),
+            _ => Box::pin(self.load_or_refresh(name, &cell, load())).await,
         }
     }
 
     /// The value of `name`, however old it is.
-    pub(super) fn known(&self, name: &str) -> Option<V> {
+    pub(super) fn peek(&self, name: &str) -> Option<V> {
         locked(&self.entries).get(name)?.value.get().cloned()
     }
 
-    async fn ask(&self, name: &str, cell: &OnceCell<V>, load: Loading<'_, V>) -> Result<V, Error> {
+    async fn load_or_refresh(&self, name: &str, cell: &OnceCell<V>, load: LoadFuture<'_, V>) -> Result<V, Error> {
         let outcome = match cell.get() {
-            Some(known) => match timeout(REFRESH_PATIENCE, load).await {
+            Some(cached) => match timeout(REFRESH_TIMEOUT, load).await {
                 Ok(Ok(value)) => Ok(value),
-                Ok(Err(error)) if error.is_absence() => Err(error),
-                _ => return Ok(known.clone()),
+                Ok(Err(error)) if error.is_not_found() => Err(error),
+                _ => return Ok(cached.clone()),
             },
-            None => match timeout(LOAD_PATIENCE, cell.get_or_try_init(|| load)).await {
+            None => match timeout(LOAD_TIMEOUT, cell.get_or_try_init(|| load)).await {
                 Ok(loaded) => loaded.cloned(),
                 Err(_) => Err(Error::Unreachable(format!("nobody answers questions about {name}"))),
             },
@@ -80,17 +80,17 @@ impl<V: Clone> Cache<V> {
     }
 
     /// The cell of `name`, and whether this caller is to refresh it.
-    fn entry(&self, name: &str, now: Duration, age: Duration) -> (Arc<OnceCell<V>>, bool) {
+    fn entry(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
         let mut entries = locked(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {
             entries.extract_if(|_, _| true).next();
         }
-        let entry = entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), asked: now });
-        let is_due = now.saturating_sub(entry.asked) >= age;
-        if is_due {
-            entry.asked = now;
+        let entry = entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), requested_at: now });
+        let needs_refresh = now.saturating_sub(entry.requested_at) >= max_age;
+        if needs_refresh {
+            entry.requested_at = now;
         }
-        (Arc::clone(&entry.value), is_due)
+        (Arc::clone(&entry.value), needs_refresh)
     }
 }
 
@@ -98,12 +98,12 @@ impl<V: Clone> Cache<V> {
 mod tests {
     use super::*;
 
-    async fn get(cache: &Cache<u8>, second: u64, answer: Result<u8, Error>) -> Option<u8> {
-        cache.get("t", Duration::from_secs(second), Duration::from_secs(5), || Box::pin(async { answer })).await.ok()
+    async fn get(cache: &Cache<u8>, second: u64, loaded: Result<u8, Error>) -> Option<u8> {
+        cache.get("t", Duration::from_secs(second), Duration::from_secs(5), || Box::pin(async { loaded })).await.ok()
     }
 
     #[tokio::test]
-    async fn an_answer_outlives_silence_and_not_a_denial() {
+    async fn a_value_survives_a_failed_refresh_but_not_a_not_found_response() {
         let cache = Cache::default();
         assert_eq!(get(&cache, 0, Ok(1)).await, Some(1));
         assert_eq!(get(&cache, 4, Ok(2)).await, Some(1));

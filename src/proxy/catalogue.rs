@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api::MessageType;
-use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command, with_body};
+use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, decode_body, command, command_with_body};
 use super::cache::Cache;
 use super::routes::{Master, Route};
 use super::{Error, Shared};
@@ -23,15 +23,15 @@ use crate::protocol::topic_name::AUTO_CREATE;
 pub(super) const NEW_TOPIC_QUEUES: i32 = 4;
 
 /// How often and at which pauses the NameServer is asked whether it has heard of a new topic.
-const NEW_TOPIC_LOOKS: (usize, Duration) = (200, Duration::from_millis(50));
+const NEW_TOPIC_ROUTE_POLLS: (usize, Duration) = (200, Duration::from_millis(50));
 
 /// Java's default of `lite.sub.client.quota`.
-const LITE_QUOTA: i32 = 2_000;
+const DEFAULT_LITE_QUOTA: i32 = 2_000;
 
 /// What brokers have said.
 #[derive(Default)]
-pub(super) struct Catalogue {
-    types: Cache<&'static [MessageType]>,
+pub(super) struct MetadataCache {
+    message_types: Cache<&'static [MessageType]>,
     groups: Cache<Arc<Group>>,
 }
 
@@ -40,12 +40,12 @@ pub(super) struct Group(pub(super) SubscriptionGroupConfig);
 
 impl Group {
     /// Deliveries of a message before it is a dead letter.
-    pub(super) fn attempts(&self) -> i32 {
+    pub(super) fn max_attempts(&self) -> i32 {
         self.0.retry_max_times.saturating_add(1).max(1)
     }
 
     /// For how long a push consumer may keep a message that nobody renews.
-    pub(super) fn consume_millis(&self) -> i64 {
+    pub(super) fn consume_timeout_millis(&self) -> i64 {
         i64::from(self.0.consume_timeout_minute.max(1)) * 60_000
     }
 
@@ -57,18 +57,18 @@ impl Group {
     /// Lite topics that one client may subscribe to.
     pub(super) fn lite_quota(&self) -> i32 {
         let quota = self.0.attributes.get("lite.sub.client.quota");
-        quota.map_or(LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
+        quota.map_or(DEFAULT_LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
     }
 }
 
 /// The types of messages that a topic takes, as known for less than `age`.
-pub(super) async fn types(
+pub(super) async fn message_types(
     shared: &Shared,
     topic: &str,
     route: &Route,
-    age: Duration,
+    max_age: Duration,
 ) -> Result<&'static [MessageType], Error> {
-    shared.catalogue.types.get(topic, shared.steady(), age, || Box::pin(load_types(shared, topic, route))).await
+    shared.metadata.message_types.get(topic, shared.monotonic_now(), max_age, || Box::pin(load_message_types(shared, topic, route))).await
 }
 
 /// A group, as known for less than `age`; the brokers of `route` are asked, or all.
@@ -76,9 +76,9 @@ pub(super) async fn group(
     shared: &Shared,
     name: &str,
     route: Option<&Route>,
-    age: Duration,
+    max_age: Duration,
 ) -> Result<Arc<Group>, Error> {
-    shared.catalogue.groups.get(name, shared.steady(), age, || Box::pin(load_group(shared, name, route))).await
+    shared.metadata.groups.get(name, shared.monotonic_now(), max_age, || Box::pin(load_group(shared, name, route))).await
 }
 
 /// Creates a topic on the brokers that let producers do so.
@@ -96,13 +96,13 @@ pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Rou
     for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| missing())?.masters() {
         // A NameServer that has just started knows less than the broker, whose settings must stay.
         if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
-            shared.brokers.ask(&master, topic_question(topic)).await
+            shared.brokers.request(&master, topic_config_request(topic)).await
         {
-            shared.brokers.ask(&master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext))).await?;
+            shared.brokers.request(&master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext))).await?;
         }
     }
-    let (looks, pause) = NEW_TOPIC_LOOKS;
-    for _ in 0..looks {
+    let (polls, pause) = NEW_TOPIC_ROUTE_POLLS;
+    for _ in 0..polls {
         tokio::time::sleep(pause).await;
         if let Ok(route) = shared.routes.topic(topic).await {
             return Ok(route);
@@ -111,13 +111,13 @@ pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Rou
     Err(missing())
 }
 
-pub(super) fn topic_question(topic: &str) -> Command {
+pub(super) fn topic_config_request(topic: &str) -> Command {
     command(request::GET_TOPIC_CONFIG, |ext| TopicConfigRequest { topic, logical: None }.encode(ext))
 }
 
-async fn load_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
+async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
-    let config: TopicConfig = body_of(ask_any(shared, &route.masters(), &topic_question(topic)).await?)?;
+    let config: TopicConfig = decode_body(request_any(shared, &route.masters(), &topic_config_request(topic)).await?)?;
     Ok(match config.attributes.get("message.type").map(String::as_str) {
         Some("FIFO") => &[Fifo],
         Some("DELAY") => &[Delay],
@@ -135,43 +135,43 @@ async fn load_group(shared: &Shared, name: &str, route: Option<&Route>) -> Resul
         Some(route) => route.masters(),
         None => shared.routes.masters(&shared.options.cluster).await?,
     };
-    let question = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| GroupRequest { group: name }.encode(ext));
+    let request = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| GroupRequest { group: name }.encode(ext));
     let is_unknown =
-        |answer: &_| matches!(answer, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
-    let mut answer = ask_any(shared, &masters, &question).await;
-    if is_unknown(&answer) {
-        introduce(shared, &masters, name).await?;
-        answer = ask_any(shared, &masters, &question).await;
+        |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
+    let mut response = request_any(shared, &masters, &request).await;
+    if is_unknown(&response) {
+        trigger_group_creation(shared, &masters, name).await?;
+        response = request_any(shared, &masters, &request).await;
     }
-    if is_unknown(&answer) {
+    if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
     }
-    Ok(Arc::new(Group(body_of(answer?)?)))
+    Ok(Arc::new(Group(decode_body(response?)?)))
 }
 
 /// Joins a group and leaves it: a broker with `autoCreateSubscriptionGroup` has it then. Java's create it when they are asked for it.
-async fn introduce(shared: &Shared, masters: &[Master], group: &str) -> Result<(), Error> {
+async fn trigger_group_creation(shared: &Shared, masters: &[Master], group: &str) -> Result<(), Error> {
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
-    let hello = HeartbeatData {
+    let heartbeat = HeartbeatData {
         client_id: shared.owner.to_string(),
         consumer_data_set: vec![member],
         ..HeartbeatData::default()
     };
-    ask_any(shared, masters, &with_body(request::HEART_BEAT, &hello)).await?;
-    let goodbye =
+    request_any(shared, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
+    let unregister =
         UnregisterClientRequest { client_id: &shared.owner, producer_group: None, consumer_group: Some(group) };
-    ask_any(shared, masters, &command(request::UNREGISTER_CLIENT, |ext| goodbye.encode(ext))).await.map(drop)
+    request_any(shared, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext))).await.map(drop)
 }
 
 /// The first success, else a broker's refusal, else why there is none.
-async fn ask_any(shared: &Shared, masters: &[Master], question: &Command) -> Result<Command, Error> {
-    let (well, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_well(master));
+async fn request_any(shared: &Shared, masters: &[Master], request: &Command) -> Result<Command, Error> {
+    let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
     let mut failure = Error::Unreachable("the NameServers know no master to ask".to_owned());
-    for (master, number) in well.into_iter().chain(others).zip(1..) {
-        let patience = if number < masters.len() { SHORT_PATIENCE } else { ANSWER_PATIENCE };
-        match shared.brokers.ask_within(master, question.clone(), patience).await {
-            Ok(answer) => return Ok(answer),
+    for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
+        let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
+        match shared.brokers.request_with_timeout(master, request.clone(), timeout).await {
+            Ok(response) => return Ok(response),
             Err(_) if matches!(failure, Error::Broker { .. }) => {}
             Err(error) => failure = error,
         }

@@ -25,8 +25,8 @@ pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certifica
 pub(super) async fn watch(shared: Arc<Shared>) {
     let pool = shared.env.pool.share(1, 1);
     while tokio::time::timeout(shared.options.certificate_interval, shared.env.tasks.cancelled()).await.is_err() {
-        let own = Arc::clone(&shared);
-        match pool.run(move || load(&own.options, &*own.env.disk)).await {
+        let task_shared = Arc::clone(&shared);
+        match pool.run(move || load(&task_shared.options, &*task_shared.env.disk)).await {
             Ok(Ok(certificate)) => shared.tls.replace(certificate),
             Ok(Err(error)) => tracing::warn!(%error, "the Proxy goes on with the certificate that it has"),
             Err(_full) => {}

@@ -9,10 +9,10 @@ use crate::protocol::codes::{response, response_name};
 use crate::remoting::{CallError, PushError};
 
 /// Characters of a reason, which may repeat what a client has sent.
-const REASON_MAX: usize = 512;
+const REASON_CHARS_MAX: usize = 512;
 
 /// Java's Proxy reports the failures of its processors through a wrapped exception, so their texts start with this.
-pub(super) const WRAPPED: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
+pub(super) const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
 
 /// Why the Proxy did not start, or did not do what a client asked for.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub enum Error {
     },
     /// A server's answer makes no sense.
     #[error("an answer to the Proxy cannot be read: {0}")]
-    Unreadable(String),
+    MalformedResponse(String),
 }
 
 /// Refuses the request with this code and reason unless the condition holds.
@@ -74,21 +74,21 @@ impl Error {
         Error::Refused(code, reason.to_string())
     }
 
-    pub(super) fn unreadable(reason: impl ToString) -> Error {
-        Error::Unreadable(reason.to_string())
+    pub(super) fn malformed_response(reason: impl ToString) -> Error {
+        Error::MalformedResponse(reason.to_string())
     }
 
     /// Whether somebody who knows has said that there is no such thing.
-    pub(super) fn is_absence(&self) -> bool {
+    pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Error::NoRoute(_) | Error::NoGroup(_))
     }
 
     pub(super) fn status(&self) -> Status {
-        Status { code: self.code().into(), message: self.message().chars().take(REASON_MAX).collect() }
+        Status { code: self.code().into(), message: self.message().chars().take(REASON_CHARS_MAX).collect() }
     }
 
     /// The same failure, with a message that starts with this text of Java's.
-    pub(super) fn prefixed(&self, text: &str) -> Error {
+    pub(super) fn with_prefix(&self, text: &str) -> Error {
         Error::Refused(self.code(), format!("{text}; {self}"))
     }
 
@@ -100,7 +100,7 @@ impl Error {
                  please visit the url, https://rocketmq.apache.org/docs/bestPractice/06FAQ ; {self}"
             ),
             Error::NoGroup(group) => format!("group not found: {group}; {self}"),
-            Error::NoMaster(broker) => format!("{WRAPPED}cannot find broker {broker}; {self}"),
+            Error::NoMaster(broker) => format!("{PROXY_EXCEPTION_PREFIX}cannot find broker {broker}; {self}"),
             Error::Busy(_) | Error::Call(_) if self.code() == Code::TooManyRequests => format!("flow limit; {self}"),
             Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
             // Java's Proxy passes a broker's remark on.
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_broker_says_has_the_code_that_clients_know() {
+    fn broker_errors_map_to_grpc_client_codes() {
         for (code, expected) in [(1, 50001), (2, 42900), (3, 50100), (16, 40300), (17, 40402), (26, 40403)] {
             let status = Error::Broker { code, remark: "the reason".to_owned() }.status();
             assert!(status.code == expected && status.message.starts_with("the reason"), "{code}: {status:?}");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_has_javas_texts() {
+    fn overload_errors_start_with_the_java_proxy_texts() {
         let polling_full = Error::Broker { code: response::POLLING_FULL, remark: "NO_MESSAGE_IN_QUEUE".to_owned() };
         for (error, text) in [(Error::Busy("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")] {
             assert!(error.status().message.starts_with(text), "{error:?}");

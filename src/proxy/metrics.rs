@@ -6,32 +6,32 @@ use std::time::Duration;
 
 use super::Shared;
 use crate::observe::catalogue as series;
-use crate::observe::exposition::count;
+use crate::observe::exposition::to_sample;
 use crate::observe::recorder::ProcessMetrics;
 
-pub(super) struct Metrics {
+pub(super) struct CallMetrics {
     recorder: ProcessMetrics,
     pub(super) connections: AtomicUsize,
 }
 
-impl Metrics {
-    pub(super) fn new(recorder: ProcessMetrics) -> Metrics {
-        Metrics { recorder, connections: AtomicUsize::new(0) }
+impl CallMetrics {
+    pub(super) fn new(recorder: ProcessMetrics) -> CallMetrics {
+        CallMetrics { recorder, connections: AtomicUsize::new(0) }
     }
 
     /// Records a finished call. Method and code are constants of this program, so no client can add series.
-    pub(super) fn record(&self, method: &'static str, code: &'static str, took: Duration) {
-        self.recorder.histogram(&series::PROXY_CALL_SECONDS, &[method.into(), code.into()]).record(took);
+    pub(super) fn record(&self, method: &'static str, code: &'static str, elapsed: Duration) {
+        self.recorder.histogram(&series::PROXY_CALL_SECONDS, &[method.into(), code.into()]).record(elapsed);
     }
 }
 
 /// Reads the Proxy's gauges for a scrape.
-pub struct Figures(pub(super) Arc<Shared>);
+pub struct ProxyMetrics(pub(super) Arc<Shared>);
 
-impl Figures {
+impl ProxyMetrics {
     /// Sets the gauges to their current values; `is_local` if the process also has brokers.
     pub fn record(&self, is_local: bool) {
-        let Figures(shared) = self;
+        let ProxyMetrics(shared) = self;
         let (recorder, sessions) = (&shared.metrics.recorder, shared.sessions.all());
         let (cluster, node) = (shared.options.cluster.clone(), shared.grpc_address.to_string());
         let mode = if is_local { "local" } else { "cluster" };
@@ -40,12 +40,12 @@ impl Figures {
             (&series::PROXY_CONNECTIONS, shared.metrics.connections.load(Relaxed)),
             (&series::PROXY_SESSIONS, sessions.len()),
             (&series::PROXY_LONG_POLLS, shared.options.long_polls - shared.long_polls.available_permits()),
-            (&series::PROXY_LEASES, sessions.iter().map(|session| session.leased()).sum()),
+            (&series::PROXY_LEASES, sessions.iter().map(|session| session.lease_count()).sum()),
         ] {
-            recorder.gauge(family, &[]).set(count(value as u64));
+            recorder.gauge(family, &[]).set(to_sample(value as u64));
         }
         for (kind, budget) in [("request", &shared.request_bytes), ("response", &shared.response_bytes)] {
-            recorder.gauge(&series::PROXY_BYTES, &[kind.into()]).set(count(budget.held() as u64));
+            recorder.gauge(&series::PROXY_BYTES, &[kind.into()]).set(to_sample(budget.held() as u64));
         }
     }
 }

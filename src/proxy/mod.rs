@@ -41,7 +41,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::config;
-use crate::dispatch::{self, Dispatch, Opened};
+use crate::dispatch::{self, Dispatch, OpenPort};
 use crate::env::{Env, TaskKind, Tasks, Tls};
 use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::ids::Millis;
@@ -49,7 +49,7 @@ use crate::remoting::{BACKLOG, Client, Transport, bind};
 
 pub(crate) use certificate::load as load_certificate;
 pub use error::Error;
-pub use metrics::Figures;
+pub use metrics::ProxyMetrics;
 pub use receipts::{Receipt, TransactionId};
 
 /// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. It is called for
@@ -57,14 +57,14 @@ pub use receipts::{Receipt, TransactionId};
 pub type NameServerAddresses = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// How long a Proxy that stops waits for the calls that it has.
-const STOP_PATIENCE: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running Proxy.
 pub struct Proxy {
     shared: Arc<Shared>,
     /// Connections to brokers, which outlast those of clients.
-    outgoing: Tasks,
-    remoting: Option<Opened>,
+    outgoing_tasks: Tasks,
+    remoting: Option<OpenPort>,
 }
 
 /// What all calls use.
@@ -77,13 +77,13 @@ struct Shared {
     grpc_address: SocketAddr,
     routes: Arc<routes::Routes>,
     brokers: brokers::Brokers,
-    catalogue: catalogue::Catalogue,
+    metadata: catalogue::MetadataCache,
     placements: placement::Placements,
     sessions: session::Sessions,
     long_polls: Semaphore,
     request_bytes: Arc<budget::Budget>,
     response_bytes: Arc<budget::Budget>,
-    metrics: metrics::Metrics,
+    metrics: metrics::CallMetrics,
 }
 
 impl Proxy {
@@ -101,39 +101,39 @@ impl Proxy {
         let owner: Arc<str> = "proxy".into();
         let tls = Tls::new(options.tls_mode, certificate::load(options, &*env.disk)?);
         let address = SocketAddr::new(options.bind, options.grpc_port);
-        let port = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
+        let listener = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
             owner: Arc::clone(&owner),
             address,
             source,
         })?;
-        let outgoing = env.tasks.child();
-        let client = || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing, None);
+        let outgoing_tasks = env.tasks.child();
+        let client = || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None);
         let routes = Arc::new(routes::Routes::new(&options.namesrv_addrs, container_servers, &client(), &env.clock));
         let shared = Arc::new(Shared {
             options: options.clone(),
             env: Env { tasks: env.tasks.child(), ..env.clone() },
             transport: Arc::clone(dispatch.transport()),
             tls,
-            grpc_address: port.local_addr(),
+            grpc_address: listener.local_addr(),
             brokers: brokers::Brokers::new(&client, &routes, &env.clock),
             routes,
-            catalogue: catalogue::Catalogue::default(),
+            metadata: catalogue::MetadataCache::default(),
             placements: placement::Placements::default(),
             sessions: session::Sessions::new(options.sessions_max),
             long_polls: Semaphore::new(options.long_polls),
             request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
             response_bytes: budget::Budget::new("limits.response_bytes", options.response_bytes),
-            metrics: metrics::Metrics::new(recorder.clone()),
+            metrics: metrics::CallMetrics::new(recorder.clone()),
             owner: Arc::clone(&owner),
         });
         let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
         if !options.is_self_signed {
             shared.spawn(TaskKind::Proxy, certificate::watch(Arc::clone(&shared)));
         }
-        shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), port.into_socket()));
-        shared.spawn(TaskKind::Proxy, session::look_after(Arc::clone(&shared)));
+        shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), listener.into_socket()));
+        shared.spawn(TaskKind::Proxy, session::run_maintenance(Arc::clone(&shared)));
         shared.spawn(TaskKind::Proxy, placement::watch(Arc::clone(&shared)));
-        Ok(Proxy { shared, outgoing, remoting })
+        Ok(Proxy { shared, outgoing_tasks, remoting })
     }
 
     /// Where gRPC is served.
@@ -144,22 +144,22 @@ impl Proxy {
 
     /// Its part of `/metrics`.
     #[must_use]
-    pub fn figures(&self) -> Figures {
-        Figures(Arc::clone(&self.shared))
+    pub fn metrics(&self) -> ProxyMetrics {
+        ProxyMetrics(Arc::clone(&self.shared))
     }
 
     /// Takes no more calls, ends long polls and streams, and answers the rest. Consumers keep the messages that they have.
     pub async fn stop(self) {
         let serving = &self.shared.env.tasks;
-        let _late = tokio::time::timeout(STOP_PATIENCE, session::renew_last(&self.shared)).await;
+        let _timed_out = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;
         serving.cancel();
-        if let Some(port) = self.remoting {
-            port.close().await;
+        if let Some(listener) = self.remoting {
+            listener.close().await;
         }
-        if tokio::time::timeout(STOP_PATIENCE, serving.ended()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, serving.ended()).await.is_err() {
             tracing::warn!("the Proxy stops with calls that no broker has answered");
         }
-        self.outgoing.cancel();
+        self.outgoing_tasks.cancel();
     }
 }
 
@@ -168,11 +168,11 @@ impl Shared {
         drop(self.env.tasks.spawn(kind, &self.owner, task));
     }
 
-    fn steady(&self) -> Duration {
+    fn monotonic_now(&self) -> Duration {
         self.env.clock.monotonic()
     }
 
-    fn wall(&self) -> Millis {
+    fn wall_now(&self) -> Millis {
         Millis(self.env.clock.now_millis())
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command, success};
+use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, decode_body, command, ensure_success};
 use super::cache::Cache;
 use super::{Error, NameServerAddresses};
 use crate::env::Clock;
@@ -20,15 +20,15 @@ use crate::protocol::sys_flag::perm;
 use crate::remoting::Client;
 
 /// How long an answer is used.
-pub(super) const AGE: Duration = Duration::from_secs(5);
+pub(super) const CACHE_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The same for a while after a broker has failed, when another one may be taking its place.
-const AGE_IN_DOUBT: Duration = Duration::from_millis(200);
+const MAX_AGE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// The NameServers and what they have said.
 pub(super) struct Routes {
     /// The Proxy's own NameServers; without any, those at which the container registers.
-    named: Vec<String>,
+    configured_servers: Vec<String>,
     container_servers: NameServerAddresses,
     /// The one that is asked first.
     preferred: AtomicUsize,
@@ -37,7 +37,7 @@ pub(super) struct Routes {
     topics: Cache<Arc<Route>>,
     cluster: Cache<Arc<Masters>>,
     /// A second of the steady clock.
-    doubt_until: AtomicU64,
+    fast_refresh_until: AtomicU64,
 }
 
 /// By broker name, each with its cluster.
@@ -47,8 +47,8 @@ type Masters = BTreeMap<Arc<str>, (String, Master)>;
 pub(super) struct Route {
     pub(super) data: TopicRouteData,
     /// The brokers that have a master, by name.
-    pub(super) shares: Vec<Share>,
-    turn: AtomicUsize,
+    pub(super) brokers: Vec<BrokerQueues>,
+    round_robin: AtomicUsize,
 }
 
 /// The broker that serves a name.
@@ -59,7 +59,7 @@ pub(super) struct Master {
 }
 
 /// One broker's queues of a topic; none of a kind that its permission forbids.
-pub(super) struct Share {
+pub(super) struct BrokerQueues {
     pub(super) master: Master,
     pub(super) readable: u16,
     pub(super) writable: u16,
@@ -67,185 +67,185 @@ pub(super) struct Share {
 
 impl Routes {
     pub(super) fn new(
-        named: &[String],
+        configured_servers: &[String],
         container_servers: NameServerAddresses,
         client: &Client,
         clock: &Arc<dyn Clock>,
     ) -> Routes {
         Routes {
-            named: named.to_vec(),
+            configured_servers: configured_servers.to_vec(),
             container_servers,
             preferred: AtomicUsize::new(0),
             client: client.clone(),
             clock: Arc::clone(clock),
             topics: Cache::default(),
             cluster: Cache::default(),
-            doubt_until: AtomicU64::new(0),
+            fast_refresh_until: AtomicU64::new(0),
         }
     }
 
     /// The route of a topic, at most a few seconds old while a NameServer answers.
     pub(super) async fn topic(&self, topic: &str) -> Result<Arc<Route>, Error> {
-        self.topic_within(topic, self.age()).await
+        self.topic_with_max_age(topic, self.max_age()).await
     }
 
     /// The same, younger than `age`.
-    pub(super) async fn topic_within(&self, topic: &str, age: Duration) -> Result<Arc<Route>, Error> {
-        self.topics.get(topic, self.clock.monotonic(), age, || Box::pin(self.load(topic))).await
+    pub(super) async fn topic_with_max_age(&self, topic: &str, max_age: Duration) -> Result<Arc<Route>, Error> {
+        self.topics.get(topic, self.clock.monotonic(), max_age, || Box::pin(self.load_route(topic))).await
     }
 
     /// All masters, those of the cluster `first` before the others.
-    pub(super) async fn masters(&self, first: &str) -> Result<Vec<Master>, Error> {
+    pub(super) async fn masters(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let cluster = self.cluster(Duration::ZERO).await?;
-        let (own, others): (Vec<_>, Vec<_>) = cluster.values().partition(|(cluster, _)| cluster == first);
-        Ok(own.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
+        let (preferred, others): (Vec<_>, Vec<_>) = cluster.values().partition(|(cluster, _)| cluster == preferred_cluster);
+        Ok(preferred.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
     }
 
     /// The master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
         // A name that is missing may be new. In doubt it is rather between two masters, and all its acks would ask.
-        let usual = self.age();
-        for age in [usual, if usual == AGE { Duration::ZERO } else { usual }] {
-            if let Some((_, master)) = self.cluster(age).await?.get(name) {
+        let usual = self.max_age();
+        for max_age in [usual, if usual == CACHE_MAX_AGE { Duration::ZERO } else { usual }] {
+            if let Some((_, master)) = self.cluster(max_age).await?.get(name) {
                 return Ok(master.clone());
             }
         }
-        self.expire();
+        self.refresh_sooner();
         Err(Error::NoMaster(name.to_owned()))
     }
 
     /// A broker has failed: routes are asked for more often for a while.
-    pub(super) fn expire(&self) {
-        self.doubt_until.store((self.clock.monotonic() + AGE).as_secs(), Relaxed);
+    pub(super) fn refresh_sooner(&self) {
+        self.fast_refresh_until.store((self.clock.monotonic() + CACHE_MAX_AGE).as_secs(), Relaxed);
     }
 
     /// The answer of the first NameServer that gives one. One that does not know a topic or key may have just
     /// started, so the others are asked too.
-    pub(super) async fn ask(&self, command: Command) -> Result<Command, Error> {
+    pub(super) async fn request_any(&self, command: Command) -> Result<Command, Error> {
         let servers = self.servers();
-        let (mut failure, mut denial) = ("none is named".to_owned(), None);
+        let (mut failure, mut not_found) = ("none is named".to_owned(), None);
         let first = self.preferred.load(Relaxed);
         for step in 0..servers.len() {
             let index = (first + step) % servers.len();
-            let is_last_hope = step + 1 == servers.len() && denial.is_none();
-            let patience = if is_last_hope { ANSWER_PATIENCE } else { SHORT_PATIENCE };
-            let mut next = Preference { preferred: &self.preferred, index: index + 1 };
-            match self.client.call(&servers[index], command.clone(), patience).await {
-                Ok(answer) => {
+            let is_last_candidate = step + 1 == servers.len() && not_found.is_none();
+            let timeout = if is_last_candidate { RESPONSE_TIMEOUT } else { SHORT_TIMEOUT };
+            let mut next = PreferredServerGuard { preferred: &self.preferred, index: index + 1 };
+            match self.client.call(&servers[index], command.clone(), timeout).await {
+                Ok(response) => {
                     next.index = index;
-                    if !matches!(answer.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
-                        return Ok(answer);
+                    if !matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
+                        return Ok(response);
                     }
-                    denial = Some(answer);
+                    not_found = Some(response);
                 }
                 Err(error) => failure = error.to_string(),
             }
         }
-        denial.ok_or_else(|| Error::Unreachable(format!("no NameServer answers: {failure}")))
+        not_found.ok_or_else(|| Error::Unreachable(format!("no NameServer answers: {failure}")))
     }
 
     /// Sends a request to every NameServer, and returns the first failure.
-    pub(super) async fn tell_all(&self, command: &Command) -> Result<(), Error> {
+    pub(super) async fn request_all(&self, command: &Command) -> Result<(), Error> {
         let servers = self.servers();
-        let calls = servers.iter().map(|server| self.client.call(server, command.clone(), ANSWER_PATIENCE));
-        join_all(calls).await.into_iter().try_for_each(|answer| success(answer?).map(drop))
+        let calls = servers.iter().map(|server| self.client.call(server, command.clone(), RESPONSE_TIMEOUT));
+        join_all(calls).await.into_iter().try_for_each(|response| ensure_success(response?).map(drop))
     }
 
     fn servers(&self) -> Vec<String> {
-        match self.named.is_empty() {
+        match self.configured_servers.is_empty() {
             true => (self.container_servers)(),
-            false => self.named.clone(),
+            false => self.configured_servers.clone(),
         }
     }
 
-    fn age(&self) -> Duration {
-        if self.clock.monotonic().as_secs() < self.doubt_until.load(Relaxed) { AGE_IN_DOUBT } else { AGE }
+    fn max_age(&self) -> Duration {
+        if self.clock.monotonic().as_secs() < self.fast_refresh_until.load(Relaxed) { MAX_AGE_AFTER_FAILURE } else { CACHE_MAX_AGE }
     }
 
-    async fn cluster(&self, age: Duration) -> Result<Arc<Masters>, Error> {
+    async fn cluster(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
-            let info: ClusterInfo = body_of(self.ask(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
+            let info: ClusterInfo = decode_body(self.request_any(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
             let with_master = |(name, broker): (String, BrokerData)| {
-                Master::of(&broker).map(|master| (name.into(), (broker.cluster, master)))
+                Master::from_broker_data(&broker).map(|master| (name.into(), (broker.cluster, master)))
             };
             Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
         };
-        self.cluster.get("the cluster", self.clock.monotonic(), age, || Box::pin(load())).await
+        self.cluster.get("the cluster", self.clock.monotonic(), max_age, || Box::pin(load())).await
     }
 
-    async fn load(&self, topic: &str) -> Result<Arc<Route>, Error> {
+    async fn load_route(&self, topic: &str) -> Result<Arc<Route>, Error> {
         let header = RouteRequest { topic, accept_standard_json_only: None };
-        let answer = self.ask(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
-        if answer.code == response::TOPIC_NOT_EXIST {
+        let response = self.request_any(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
+        if response.code == response::TOPIC_NOT_EXIST {
             return Err(Error::NoRoute(topic.to_owned()));
         }
         // Turns begin anywhere, or a topic with few messages would have them all in its first queue.
-        Ok(Arc::new(Route::new(body_of(answer)?, self.clock.monotonic().subsec_micros() as usize)))
+        Ok(Arc::new(Route::new(decode_body(response)?, self.clock.monotonic().subsec_micros() as usize)))
     }
 }
 
 /// The NameServer to ask first from now on. Set when it is dropped, as a caller may give up on one that hangs.
-struct Preference<'a> {
+struct PreferredServerGuard<'a> {
     preferred: &'a AtomicUsize,
     index: usize,
 }
 
-impl Drop for Preference<'_> {
+impl Drop for PreferredServerGuard<'_> {
     fn drop(&mut self) {
         self.preferred.store(self.index, Relaxed);
     }
 }
 
 impl Master {
-    fn of(broker: &BrokerData) -> Option<Master> {
+    fn from_broker_data(broker: &BrokerData) -> Option<Master> {
         let address = broker.broker_addrs.get(&BrokerId::MASTER.0)?;
         Some(Master { name: broker.broker_name.as_str().into(), address: address.as_str().into() })
     }
 }
 
 impl Route {
-    fn new(data: TopicRouteData, turn: usize) -> Route {
+    fn new(data: TopicRouteData, round_robin: usize) -> Route {
         let count = |allowed, queues: i32| if allowed { u16::try_from(queues.max(0)).unwrap_or(u16::MAX) } else { 0 };
-        let shares = data.queue_datas.iter().filter_map(|queues| {
-            Some(Share {
-                master: Master::of(data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?)?,
+        let brokers = data.queue_datas.iter().filter_map(|queues| {
+            Some(BrokerQueues {
+                master: Master::from_broker_data(data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?)?,
                 readable: count(perm::is_readable(queues.perm), queues.read_queue_nums),
                 writable: count(perm::is_writable(queues.perm), queues.write_queue_nums),
             })
         });
-        let mut shares: Vec<Share> = shares.collect();
-        shares.sort_by(|one, other| one.master.name.cmp(&other.master.name));
-        Route { data, shares, turn: AtomicUsize::new(turn) }
+        let mut brokers: Vec<BrokerQueues> = brokers.collect();
+        brokers.sort_by(|one, other| one.master.name.cmp(&other.master.name));
+        Route { data, brokers, round_robin: AtomicUsize::new(round_robin) }
     }
 
     pub(super) fn masters(&self) -> Vec<Master> {
-        self.shares.iter().map(|share| share.master.clone()).collect()
+        self.brokers.iter().map(|queues| queues.master.clone()).collect()
     }
 
-    pub(super) fn readable(&self) -> impl Iterator<Item = &Share> {
-        self.shares.iter().filter(|share| share.readable > 0)
+    pub(super) fn readable(&self) -> impl Iterator<Item = &BrokerQueues> {
+        self.brokers.iter().filter(|queues| queues.readable > 0)
     }
 
     /// The broker of that name if it can be read, else the next one that can.
-    pub(super) fn to_read(&self, name: &str) -> Option<&Master> {
-        let next = || self.readable().nth(self.turn.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
-        self.readable().find(|share| &*share.master.name == name).or_else(next).map(|share| &share.master)
+    pub(super) fn readable_master(&self, name: &str) -> Option<&Master> {
+        let next = || self.readable().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
+        self.readable().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
     }
 
-    pub(super) fn writable(&self) -> impl Iterator<Item = &Share> + Clone {
-        self.shares.iter().filter(|share| share.writable > 0)
+    pub(super) fn writable(&self) -> impl Iterator<Item = &BrokerQueues> + Clone {
+        self.brokers.iter().filter(|queues| queues.writable > 0)
     }
 
     /// The next queue in turn, of a broker that is well if there is one.
-    pub(super) fn next_queue(&self, is_well: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
-        let turn = self.turn.fetch_add(1, Relaxed);
-        self.queue(is_well, turn).or_else(|| self.queue(&|_| true, turn))
+    pub(super) fn next_queue(&self, is_healthy: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
+        let round_robin = self.round_robin.fetch_add(1, Relaxed);
+        self.queue(is_healthy, round_robin).or_else(|| self.queue(&|_| true, round_robin))
     }
 
-    fn queue(&self, counts: &dyn Fn(&Master) -> bool, turn: usize) -> Option<(&Master, QueueId)> {
-        let shares = self.shares.iter().filter(|share| counts(&share.master));
-        let total: usize = shares.clone().map(|share| usize::from(share.writable)).sum();
-        let mut queues = shares.flat_map(|share| (0..share.writable).map(|id| (&share.master, QueueId(id.into()))));
-        queues.nth(turn.checked_rem(total)?)
+    fn queue(&self, is_eligible: &dyn Fn(&Master) -> bool, round_robin: usize) -> Option<(&Master, QueueId)> {
+        let eligible = self.brokers.iter().filter(|share| is_eligible(&share.master));
+        let total: usize = eligible.clone().map(|share| usize::from(share.writable)).sum();
+        let mut queues = eligible.flat_map(|share| (0..share.writable).map(|id| (&share.master, QueueId(id.into()))));
+        queues.nth(round_robin.checked_rem(total)?)
     }
 }

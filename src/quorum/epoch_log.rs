@@ -5,26 +5,26 @@
 
 use std::sync::Arc;
 
-use super::saving::Saving;
+use super::saving::SaveTracker;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::replication::epochs::{Birth, Epochs};
+use crate::replication::epochs::{EpochSeed, Epochs};
 
 /// The epochs of one log.
 #[derive(Clone, Debug, Default)]
 pub struct EpochLog {
     epochs: Arc<Epochs>,
-    file: Saving<Arc<Epochs>>,
+    file: SaveTracker<Arc<Epochs>>,
     /// Decides the numbers of epochs that begin in this life.
-    birth: Birth,
+    seed: EpochSeed,
 }
 
 impl EpochLog {
     /// Epochs as the file has them, and what decides the numbers of later ones.
     #[must_use]
-    pub fn new(saved: Epochs, birth: Birth) -> EpochLog {
+    pub fn new(saved: Epochs, seed: EpochSeed) -> EpochLog {
         let saved = Arc::new(saved);
-        EpochLog { epochs: Arc::clone(&saved), file: Saving::new(saved), birth }
+        EpochLog { epochs: Arc::clone(&saved), file: SaveTracker::new(saved), seed }
     }
 
     /// The epochs.
@@ -39,40 +39,40 @@ impl EpochLog {
     }
 
     /// From its end on the log is this broker's own: a new epoch begins. What stood behind the end was never here.
-    pub fn lead(&mut self, end: PhysicalOffset) {
-        Arc::make_mut(&mut self.epochs).cut(end + 1);
-        self.begin(Epoch { number: self.epochs.next_number(self.birth), start: end });
+    pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
+        Arc::make_mut(&mut self.epochs).truncate(end + 1);
+        self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });
     }
 
     /// The epoch of a term begins at the end of the log. What stood behind the end was never here.
     pub fn begin(&mut self, epoch: Epoch) {
         let epochs = Arc::make_mut(&mut self.epochs);
-        epochs.cut(epoch.start + 1);
+        epochs.truncate(epoch.start + 1);
         epochs.begin(epoch);
     }
 
     /// Whether bytes of this epoch belong here; 0 stands for a Java leader, who does not say.
     #[must_use]
-    pub fn knows(&self, number: i32) -> bool {
+    pub fn accepts_epoch(&self, number: i32) -> bool {
         number == 0 || self.epochs.list().iter().any(|epoch| epoch.number == number)
     }
 
     /// The log was cut back.
-    pub fn cut(&mut self, end: PhysicalOffset) {
+    pub fn truncate(&mut self, end: PhysicalOffset) {
         if self.epochs.newest().is_some_and(|newest| newest.start >= end) {
-            Arc::make_mut(&mut self.epochs).cut(end);
+            Arc::make_mut(&mut self.epochs).truncate(end);
         }
     }
 
     /// Whether the file holds the epochs as they are.
     #[must_use]
     pub fn is_saved(&self) -> bool {
-        self.file.has(&self.epochs)
+        self.file.is_saved(&self.epochs)
     }
 
     /// What to write now, if anything; one write at a time.
     pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        self.file.begin(now, &self.epochs).then(|| self.epochs.to_file())
+        self.file.begin_write(now, &self.epochs).then(|| self.epochs.to_file())
     }
 
     /// When a write that failed is tried again.
@@ -82,8 +82,8 @@ impl EpochLog {
     }
 
     /// The write has ended.
-    pub fn written(&mut self, now: Moment, ok: bool) {
-        self.file.written(now, ok);
+    pub fn on_write_finished(&mut self, now: Moment, ok: bool) {
+        self.file.on_write_finished(now, ok);
     }
 }
 
@@ -103,28 +103,28 @@ mod tests {
     }
 
     #[test]
-    fn epochs_count_once_they_are_on_disk() {
+    fn epochs_are_saved_only_after_a_successful_write() {
         let mut epoch_log = EpochLog::default();
         check(&mut epoch_log, true, None);
         epoch_log.adopt(epochs(&[(1, 0)]));
         check(&mut epoch_log, false, Some("1-0"));
         epoch_log.adopt(epochs(&[(1, 0), (3, 100)]));
         check(&mut epoch_log, false, None);
-        epoch_log.written(Moment(4_000), true);
+        epoch_log.on_write_finished(Moment(4_000), true);
         check(&mut epoch_log, false, Some("1-0 3-100"));
-        epoch_log.written(Moment(4_000), false);
+        epoch_log.on_write_finished(Moment(4_000), false);
         assert_eq!((epoch_log.take_unsaved(Moment(4_999)), epoch_log.next_deadline()), (None, Some(Moment(5_000))));
         check(&mut epoch_log, false, Some("1-0 3-100"));
-        epoch_log.written(Moment(4_000), true);
+        epoch_log.on_write_finished(Moment(4_000), true);
         check(&mut epoch_log, true, None);
-        assert_eq!([0, 1, 2, 3].map(|number| epoch_log.knows(number)), [true, true, false, true]);
-        epoch_log.cut(PhysicalOffset(100));
+        assert_eq!([0, 1, 2, 3].map(|number| epoch_log.accepts_epoch(number)), [true, true, false, true]);
+        epoch_log.truncate(PhysicalOffset(100));
         check(&mut epoch_log, false, Some("1-0"));
     }
 
     #[test]
-    fn a_java_leader_leaves_no_epochs() {
-        let mut epoch_log = EpochLog::new(epochs(&[(2, 7)]), Birth::default());
+    fn following_a_java_leader_clears_the_epochs() {
+        let mut epoch_log = EpochLog::new(epochs(&[(2, 7)]), EpochSeed::default());
         epoch_log.adopt(Epochs::default());
         check(&mut epoch_log, false, Some(""));
     }

@@ -11,13 +11,13 @@ use super::member::{Effect, Member};
 
 /// What decisions depend on of the bytes themselves.
 #[derive(Clone, Copy, Debug)]
-pub struct Extent {
+pub struct LogExtent {
     /// Where they end.
     pub end: PhysicalOffset,
     /// Up to where they are as safe as this copy promises.
     pub durable: PhysicalOffset,
     /// Whether the disk takes more.
-    pub has_room: bool,
+    pub has_disk_space: bool,
 }
 
 /// One copy of a log among others.
@@ -39,55 +39,55 @@ impl ReplicatedLog {
     }
 
     /// Everything that follows happens then.
-    pub fn elapse(&mut self, now: Moment) {
+    pub fn set_time(&mut self, now: Moment) {
         if let Some(member) = &mut self.member {
-            member.elapse(now);
+            member.set_time(now);
         }
     }
 
     /// Something has happened to the member.
-    pub fn hear(&mut self, extent: Extent, event: Event, effects: &mut Vec<Effect>) {
+    pub fn handle_event(&mut self, extent: LogExtent, event: Event, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
-            member.hear(end, event, effects);
+            member.handle_event(end, event, effects);
         }
     }
 
     /// What time has brought, and what became of the way to the lead.
-    pub fn upkeep(&mut self, extent: Extent, effects: &mut Vec<Effect>) {
+    pub fn tick(&mut self, extent: LogExtent, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         let is_saved = self.epoch_log.is_saved();
         if let Some(member) = &mut self.member {
-            member.upkeep(end, extent, is_saved, effects);
+            member.tick(end, extent, is_saved, effects);
         }
     }
 
     /// What the configuration wants: another leader, other learners. And what the disk wants, if it is full.
-    pub fn wish(&mut self, extent: Extent, config: &Dledger, effects: &mut Vec<Effect>) {
+    pub fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
-            member.wish(end, config, effects);
+            member.reconcile(end, config, effects);
         }
     }
 
     /// The log takes entries of this copy from `end` on: the epoch of the term begins.
-    pub fn led(&mut self, end: PhysicalOffset) {
-        if let Some(epoch) = self.member.as_mut().and_then(|member| member.led(end)) {
+    pub fn on_promoted(&mut self, end: PhysicalOffset) {
+        if let Some(epoch) = self.member.as_mut().and_then(|member| member.on_promoted(end)) {
             self.epoch_log.begin(epoch);
         }
     }
 
     /// The first entry of a term is in the log and ends there, or the reason why it is not: without it nothing can ever be committed here.
-    pub fn marked(
+    pub fn on_marker_appended(
         &mut self,
-        extent: Extent,
+        extent: LogExtent,
         term: Term,
         result: Result<PhysicalOffset, String>,
         effects: &mut Vec<Effect>,
     ) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.member {
-            member.marked(end, extent, (term, result), effects);
+            member.on_marker_appended(end, extent, (term, result), effects);
         }
     }
 

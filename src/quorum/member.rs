@@ -6,16 +6,16 @@ use crate::config::Dledger;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
-use crate::raft::{self, Doubt, Event, HardState, MemberChange, Raft, Role};
+use crate::raft::{self, SuspectedLogLoss, Event, HardState, MemberChange, Raft, Role};
 
-use super::log::Extent;
+use super::log::LogExtent;
 use super::wishes;
 
 /// So often a leader looks at what its configuration wants.
-const WISHES_MILLIS: i64 = 1_000;
+const RECONCILE_MILLIS: i64 = 1_000;
 
 /// A member with no more bytes to fetch may become leader for its `preferredLeaderId`: a few tenths of a second of a busy link.
-const NEAR_BYTES: i64 = 16 << 20;
+const TRANSFER_LAG_BYTES_MAX: i64 = 16 << 20;
 
 /// What the owner of a log does next, in this order.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub enum Effect {
     /// Write that to disk; [`Event::Saved`] or [`Event::SaveFailed`] says what became of it.
     Save {
         /// All of it.
-        hard: HardState,
+        hard_state: HardState,
     },
     /// Say something to another member; it may be lost.
     Send {
@@ -44,7 +44,7 @@ pub enum Effect {
         /// Whether it has led in it, or was on the way.
         has_led: bool,
     },
-    /// It was elected: when the number of every entry is known, the log takes those of this copy; [`super::ReplicatedLog::led`] follows.
+    /// It was elected: when the number of every entry is known, the log takes those of this copy; [`super::ReplicatedLog::on_promoted`] follows.
     Elected {
         /// The term.
         term: Term,
@@ -56,7 +56,7 @@ pub enum Effect {
         /// Its leader, if known.
         leader: Option<MemberId>,
     },
-    /// Append this as the first entry of the term; [`super::ReplicatedLog::marked`] follows.
+    /// Append this as the first entry of the term; [`super::ReplicatedLog::on_marker_appended`] follows.
     Mark {
         /// The term.
         term: Term,
@@ -94,7 +94,7 @@ pub struct RaftStatus {
     /// Elections it has won in this life.
     pub elections: u64,
     /// Its group has no leader before all voters are back: some of those that are here may lack committed messages.
-    pub needs_everybody: bool,
+    pub needs_all_voters: bool,
 }
 
 /// How far a member is with what Raft has told it last.
@@ -136,15 +136,15 @@ pub struct Member {
     durable: PhysicalOffset,
     elections: u64,
     /// What Raft was last told of the disk.
-    has_room: bool,
+    has_disk_space: bool,
     /// Damage has taken messages from its log, which others may have.
-    lacks_messages: bool,
+    has_missing_messages: bool,
     /// When the leader looks next at what its configuration and its disk want: who is to lead, who is to learn.
-    wishes_at: Moment,
+    reconcile_at: Moment,
     /// Its log begins anew at the next start, and this life ends.
-    gives_up: bool,
+    is_discarding_log: bool,
     /// As in [`RaftStatus`]; said once for each time without a leader.
-    needs_everybody: bool,
+    needs_all_voters: bool,
 }
 
 impl Member {
@@ -161,37 +161,37 @@ impl Member {
             stage,
             durable,
             elections: 0,
-            has_room: true,
-            lacks_messages: false,
-            wishes_at: now,
-            gives_up: false,
-            needs_everybody: false,
+            has_disk_space: true,
+            has_missing_messages: false,
+            reconcile_at: now,
+            is_discarding_log: false,
+            needs_all_voters: false,
         }
     }
 
     /// Its log lacks messages: another one is to lead, as if its disk were full.
     #[must_use]
-    pub fn lacking_messages(self, lacks_messages: bool) -> Member {
-        Member { lacks_messages, ..self }
+    pub fn with_missing_messages(self, has_missing_messages: bool) -> Member {
+        Member { has_missing_messages, ..self }
     }
 
     /// An entry was wanted that is damaged here: another one is to lead from now on.
-    pub fn lacks_message(&mut self) {
-        self.lacks_messages = true;
+    pub fn mark_message_missing(&mut self) {
+        self.has_missing_messages = true;
     }
 
     /// Whether the next leader has entries that this copy lacks, and is to begin with them.
     #[must_use]
-    pub fn leaves_some_behind(&self) -> bool {
-        self.lacks_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
+    pub fn peers_may_have_missing_messages(&self) -> bool {
+        self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
     }
 
     /// Tells the operator why nobody is elected.
-    fn look_for_voters(&mut self) {
+    fn warn_if_all_voters_needed(&mut self) {
         if self.raft.leader().is_some() {
-            self.needs_everybody = false;
-        } else if !self.needs_everybody && self.raft.needs_everybody() {
-            self.needs_everybody = true;
+            self.needs_all_voters = false;
+        } else if !self.needs_all_voters && self.raft.needs_all_voters() {
+            self.needs_all_voters = true;
             tracing::warn!(
                 group = %self.group, member = %self.me,
                 "no leader yet: a majority is here, but a member of it may lack committed messages; start the others too"
@@ -200,27 +200,27 @@ impl Member {
     }
 
     /// Everything that follows happens then.
-    pub(super) fn elapse(&mut self, now: Moment) {
+    pub(super) fn set_time(&mut self, now: Moment) {
         self.now = now;
     }
 
-    pub(super) fn hear(&mut self, end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
-        if let Event::Broken { reason } = &event {
+    pub(super) fn handle_event(&mut self, end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
+        if let Event::DiskFailed { reason } = &event {
             tracing::info!(group = %self.group, member = %self.me, reason, "takes no part in its group any more");
         }
-        let mut wanted = Vec::new();
-        self.raft.handle(self.now, event, end, &mut wanted);
-        self.look_for_voters();
-        self.obey(wanted, effects);
+        let mut actions = Vec::new();
+        self.raft.handle(self.now, event, end, &mut actions);
+        self.warn_if_all_voters_needed();
+        self.apply_actions(actions, effects);
     }
 
-    pub(super) fn upkeep(&mut self, end: LogEnd, extent: Extent, epochs_saved: bool, effects: &mut Vec<Effect>) {
-        let mut wanted = Vec::new();
-        self.raft.upkeep(self.now, end, &mut wanted);
-        self.look_for_voters();
-        let gives_up = self.raft.doubt() == Some(Doubt::Log) && !std::mem::replace(&mut self.gives_up, true);
-        self.obey(wanted, effects);
-        if gives_up {
+    pub(super) fn tick(&mut self, end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
+        let mut actions = Vec::new();
+        self.raft.tick(self.now, end, &mut actions);
+        self.warn_if_all_voters_needed();
+        let is_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog) && !std::mem::replace(&mut self.is_discarding_log, true);
+        self.apply_actions(actions, effects);
+        if is_discarding_log {
             let reason =
                 "its group has deleted what this log needs next: the broker starts again, and copies what there is";
             return effects.push(Effect::Fail { reason: reason.to_owned() });
@@ -232,14 +232,14 @@ impl Member {
             let text = format!("term {term} of {}: {} leads", self.group, self.me);
             effects.push(Effect::Mark { term, text });
         }
-        self.tell_durable(end, extent.durable, effects);
-        self.tell_room(end, extent.has_room, effects);
+        self.report_durable(end, extent.durable, effects);
+        self.report_disk_space(end, extent.has_disk_space, effects);
     }
 
-    fn obey(&mut self, wanted: Vec<raft::Action>, effects: &mut Vec<Effect>) {
-        for action in wanted {
+    fn apply_actions(&mut self, actions: Vec<raft::Action>, effects: &mut Vec<Effect>) {
+        for action in actions {
             let effect = match action {
-                raft::Action::Save { hard } => Effect::Save { hard },
+                raft::Action::Save { hard_state } => Effect::Save { hard_state },
                 raft::Action::Send { to, message } => Effect::Send { to, message },
                 raft::Action::Commit { end } => Effect::Commit { end },
                 raft::Action::Members { membership } => Effect::Members { membership },
@@ -262,78 +262,78 @@ impl Member {
     /// Also from a promotion that was not finished: the log takes a leader's bytes again.
     fn step_down(&self, effects: &mut Vec<Effect>) {
         if !matches!(self.stage, Stage::Following { .. }) {
-            effects.push(Effect::StepsDown { term: self.stage.term(), has_led: self.leads() });
+            effects.push(Effect::StepsDown { term: self.stage.term(), has_led: self.is_leader() });
         }
     }
 
     /// The epoch that begins there, if it was elected.
-    pub(super) fn led(&mut self, end: PhysicalOffset) -> Option<Epoch> {
+    pub(super) fn on_promoted(&mut self, end: PhysicalOffset) -> Option<Epoch> {
         let Stage::Promoting { term } = self.stage else { return None };
         self.stage = Stage::Opening { term, start: end };
         Some(Epoch { number: term.0, start: end })
     }
 
-    pub(super) fn marked(
+    pub(super) fn on_marker_appended(
         &mut self,
         end: LogEnd,
-        extent: Extent,
-        (marked, result): (Term, Result<PhysicalOffset, String>),
+        extent: LogExtent,
+        (marker_term, result): (Term, Result<PhysicalOffset, String>),
         effects: &mut Vec<Effect>,
     ) {
         let Stage::Marking { term, start } = self.stage else { return };
-        if term != marked {
+        if term != marker_term {
             return;
         }
         match result {
             Ok(marker_end) => {
-                (self.stage, self.wishes_at) = (Stage::Leading { term }, self.now.plus(WISHES_MILLIS));
+                (self.stage, self.reconcile_at) = (Stage::Leading { term }, self.now.plus(RECONCILE_MILLIS));
                 effects.push(Effect::Leads { term });
-                self.hear(end, Event::Opened { term, start, end: marker_end }, effects);
+                self.handle_event(end, Event::TermOpened { term, start, end: marker_end }, effects);
                 self.durable = extent.durable;
-                self.hear(end, Event::Durable { end: extent.durable }, effects);
+                self.handle_event(end, Event::Durable { end: extent.durable }, effects);
             }
             Err(error) => {
                 let reason = format!("the first record of term {term} was not stored: {error}");
-                self.hear(end, Event::Broken { reason: reason.clone() }, effects);
+                self.handle_event(end, Event::DiskFailed { reason: reason.clone() }, effects);
                 effects.push(Effect::Fail { reason });
             }
         }
     }
 
-    fn tell_durable(&mut self, end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
-        if (self.leads() || self.raft.doubt().is_some()) && self.durable != durable {
+    fn report_durable(&mut self, end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
+        if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.durable != durable {
             self.durable = durable;
-            self.hear(end, Event::Durable { end: durable }, effects);
+            self.handle_event(end, Event::Durable { end: durable }, effects);
         }
     }
 
     /// A leader that has just found no room looks for another one at once.
-    fn tell_room(&mut self, end: LogEnd, has_room: bool, effects: &mut Vec<Effect>) {
-        let has_room = has_room && !self.lacks_messages;
-        if self.has_room != has_room {
-            self.has_room = has_room;
-            self.wishes_at = self.now;
-            self.hear(end, Event::Room { has_room }, effects);
+    fn report_disk_space(&mut self, end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
+        let has_disk_space = has_disk_space && !self.has_missing_messages;
+        if self.has_disk_space != has_disk_space {
+            self.has_disk_space = has_disk_space;
+            self.reconcile_at = self.now;
+            self.handle_event(end, Event::DiskSpace { has_disk_space }, effects);
         }
     }
 
-    pub(super) fn wish(&mut self, end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
-        if !self.leads() || self.now < self.wishes_at {
+    pub(super) fn reconcile(&mut self, end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
+        if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
-        self.wishes_at = self.now.plus(WISHES_MILLIS);
-        let learner = wishes::learners_step(self.raft.membership(), config)
-            .filter(|change| self.raft.may_change(*change).is_ok())
+        self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
+        let learner = wishes::next_learner_change(self.raft.membership(), config)
+            .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::Change { change });
-        let near = PhysicalOffset(end.end.0 - NEAR_BYTES);
-        let wish = learner.or_else(|| match self.has_room {
-            true => wishes::preferred(&self.raft, self.now, self.me, config, near),
-            false => wishes::with_room(&self.raft, self.now, near),
+        let min_matched = PhysicalOffset(end.end.0 - TRANSFER_LAG_BYTES_MAX);
+        let desired = learner.or_else(|| match self.has_disk_space {
+            true => wishes::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
+            false => wishes::transfer_for_disk_space(&self.raft, self.now, min_matched),
         });
-        if let Some(event) = wish {
-            let has_room = self.has_room;
-            tracing::info!(group = %self.group, member = %self.me, ?event, has_room, "as the configuration and the disk want");
-            self.hear(end, event, effects);
+        if let Some(event) = desired {
+            let has_disk_space = self.has_disk_space;
+            tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "as the configuration and the disk want");
+            self.handle_event(end, event, effects);
         }
     }
 
@@ -341,13 +341,13 @@ impl Member {
     ///
     /// # Errors
     /// What to tell the operator.
-    pub fn voters_step(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
-        if !self.leads() {
+    pub fn next_voter_change(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
+        if !self.is_leader() {
             return Ok(None);
         }
-        let change = wishes::voters_step(self.raft.membership(), config)?;
+        let change = wishes::next_voter_change(self.raft.membership(), config)?;
         if let Some(change) = change {
-            self.raft.may_change(change).map_err(|error| error.to_string())?;
+            self.raft.check_change(change).map_err(|error| error.to_string())?;
         }
         Ok(change)
     }
@@ -355,8 +355,8 @@ impl Member {
     /// When Raft has something to do by itself.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        let wishes = if self.leads() { self.wishes_at } else { Moment(i64::MAX) };
-        self.raft.next_deadline().min(wishes)
+        let reconcile_at = if self.is_leader() { self.reconcile_at } else { Moment(i64::MAX) };
+        self.raft.next_deadline().min(reconcile_at)
     }
 
     /// Its number.
@@ -385,25 +385,25 @@ impl Member {
 
     /// Whether messages are its to number: its marker is in the log.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         matches!(self.stage, Stage::Leading { .. })
     }
 
     /// Whether it leads and is sure that nobody else does.
     #[must_use]
-    pub fn is_sure_to_lead(&self) -> bool {
-        self.leads() && self.raft.may_accept_writes(self.now)
+    pub fn has_leader_lease(&self) -> bool {
+        self.is_leader() && self.raft.may_accept_writes(self.now)
     }
 
     /// Whether followers may have its log: its epoch is on disk.
     #[must_use]
-    pub fn lets_followers_in(&self) -> bool {
+    pub fn accepts_followers(&self) -> bool {
         matches!(self.stage, Stage::Marking { .. } | Stage::Leading { .. })
     }
 
     /// Whether the log is to take messages as soon as it can.
     #[must_use]
-    pub fn waits_to_lead(&self) -> bool {
+    pub fn is_promoting(&self) -> bool {
         matches!(self.stage, Stage::Promoting { .. })
     }
 
@@ -415,8 +415,8 @@ impl Member {
 
     /// Whether what a link of this term brings belongs into the log.
     #[must_use]
-    pub fn follows_in(&self, link: Term) -> bool {
-        matches!(self.stage, Stage::Following { term, leader: Some(_) } if term == link)
+    pub fn is_following_in(&self, link_term: Term) -> bool {
+        matches!(self.stage, Stage::Following { term, leader: Some(_) } if term == link_term)
     }
 
     /// What the container is told.
@@ -428,7 +428,7 @@ impl Member {
             leader: self.raft.leader(),
             committed: self.raft.committed(),
             elections: self.elections,
-            needs_everybody: self.needs_everybody,
+            needs_all_voters: self.needs_all_voters,
         }
     }
 }

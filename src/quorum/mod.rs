@@ -23,5 +23,5 @@ pub mod saving;
 pub(crate) mod testing;
 mod wishes;
 
-pub use log::{Extent, ReplicatedLog};
+pub use log::{LogExtent, ReplicatedLog};
 pub use member::{Effect, Member, RaftStatus};

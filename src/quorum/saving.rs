@@ -7,42 +7,42 @@ const RETRY_MILLIS: i64 = 1_000;
 
 /// The file of a value.
 #[derive(Clone, Debug, Default)]
-pub struct Saving<T> {
+pub struct SaveTracker<T> {
     saved: T,
     writing: Option<T>,
-    retry: Option<Moment>,
+    retry_at: Option<Moment>,
 }
 
-impl<T: Clone + PartialEq> Saving<T> {
+impl<T: Clone + PartialEq> SaveTracker<T> {
     /// Of a file that holds this.
-    pub fn new(saved: T) -> Saving<T> {
-        Saving { saved, writing: None, retry: None }
+    pub fn new(saved: T) -> SaveTracker<T> {
+        SaveTracker { saved, writing: None, retry_at: None }
     }
 
     /// Whether the file holds it.
-    pub fn has(&self, value: &T) -> bool {
+    pub fn is_saved(&self, value: &T) -> bool {
         self.saved == *value
     }
 
-    /// Whether it is to be written now; [`Saving::written`] follows.
-    pub fn begin(&mut self, now: Moment, value: &T) -> bool {
-        let begins = self.writing.is_none() && !self.has(value) && self.retry.is_none_or(|at| at <= now);
-        if begins {
-            (self.writing, self.retry) = (Some(value.clone()), None);
+    /// Whether it is to be written now; [`SaveTracker::on_write_finished`] follows.
+    pub fn begin_write(&mut self, now: Moment, value: &T) -> bool {
+        let should_write = self.writing.is_none() && !self.is_saved(value) && self.retry_at.is_none_or(|at| at <= now);
+        if should_write {
+            (self.writing, self.retry_at) = (Some(value.clone()), None);
         }
-        begins
+        should_write
     }
 
     /// The write has ended.
-    pub fn written(&mut self, now: Moment, ok: bool) {
+    pub fn on_write_finished(&mut self, now: Moment, ok: bool) {
         if let Some(written) = self.writing.take().filter(|_| ok) {
             self.saved = written;
         }
-        self.retry = (!ok).then(|| now.plus(RETRY_MILLIS));
+        self.retry_at = (!ok).then(|| now.plus(RETRY_MILLIS));
     }
 
     /// When a write that failed is tried again.
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.retry
+        self.retry_at
     }
 }

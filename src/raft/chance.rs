@@ -2,9 +2,9 @@
 
 /// SplitMix64 (Steele, Lea, Flood 2014): enough to keep two members from standing at the same time for ever.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chance(pub(super) u64);
+pub(super) struct SplitMix64(pub(super) u64);
 
-impl Chance {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -21,9 +21,9 @@ impl Chance {
 }
 
 #[test]
-fn it_stays_between_and_meets_both_ends() {
-    let mut chance = Chance(7);
-    let drawn: std::collections::BTreeSet<i64> = (0..200).map(|_| chance.between(-1, 2)).collect();
+fn between_covers_the_inclusive_range() {
+    let mut rng = SplitMix64(7);
+    let drawn: std::collections::BTreeSet<i64> = (0..200).map(|_| rng.between(-1, 2)).collect();
     assert_eq!(drawn, [-1, 0, 1, 2].into());
-    assert_eq!((chance.between(5, 5), chance.between(5, 4)), (5, 5));
+    assert_eq!((rng.between(5, 5), rng.between(5, 4)), (5, 5));
 }

@@ -12,22 +12,22 @@ pub enum ChangeRefused {
     NotLeader,
     /// Or its term is too young.
     #[error("the change before is not complete, or nothing is committed yet in this term; try again in a moment")]
-    Unfinished,
+    PreviousChangePending,
     /// It hands over.
     #[error("the leader hands over")]
     Transferring,
     /// It is as asked for already.
     #[error("that is so already")]
-    Done,
+    AlreadyApplied,
     /// A group without voters.
     #[error("a group needs a voter")]
     LastVoter,
     /// More than [`MEMBERS_MAX`].
     #[error("a group has at most {MEMBERS_MAX} members")]
-    TooMany,
+    TooManyMembers,
     /// A voter cannot be made a learner: it is removed first.
     #[error("{0} votes: remove it before it learns")]
-    Voter(MemberId),
+    AlreadyVoter(MemberId),
 }
 
 impl Membership {
@@ -35,7 +35,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`ChangeRefused`], for what makes no sense of this membership.
-    pub fn changed(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
+    pub fn with_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
         let mut next = self.clone();
         next.id.version += 1;
         let is_new = match change {
@@ -45,15 +45,15 @@ impl Membership {
             }
             MemberChange::RemoveVoter(member) => next.voters.remove(&member),
             MemberChange::AddLearner(member) if self.voters.contains(&member) => {
-                return Err(ChangeRefused::Voter(member));
+                return Err(ChangeRefused::AlreadyVoter(member));
             }
             MemberChange::AddLearner(member) => next.learners.insert(member),
             MemberChange::RemoveLearner(member) => next.learners.remove(&member),
         };
         match is_new {
-            false => Err(ChangeRefused::Done),
+            false => Err(ChangeRefused::AlreadyApplied),
             _ if next.voters.is_empty() => Err(ChangeRefused::LastVoter),
-            _ if next.members().count() > MEMBERS_MAX => Err(ChangeRefused::TooMany),
+            _ if next.members().count() > MEMBERS_MAX => Err(ChangeRefused::TooManyMembers),
             true => Ok(next),
         }
     }
@@ -68,46 +68,46 @@ impl Raft {
     ///
     /// # Errors
     /// [`ChangeRefused`].
-    pub fn may_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
-        let State::Leader(leading) = &self.state else { return Err(ChangeRefused::NotLeader) };
-        if leading.transfer.is_some() {
+    pub fn check_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
+        let State::Leader(leader_state) = &self.state else { return Err(ChangeRefused::NotLeader) };
+        if leader_state.transfer.is_some() {
             return Err(ChangeRefused::Transferring);
         }
-        let has_committed = leading.opened.is_some_and(|opened| self.committed >= opened.marker);
-        let is_held = self.held(leading) >= self.committed;
-        let is_settled = self.hard.membership == self.saved.membership;
-        if !(has_committed && is_held && is_settled && self.is_installed(leading)) {
-            return Err(ChangeRefused::Unfinished);
+        let has_committed = leader_state.term_start.is_some_and(|opened| self.committed >= opened.marker_end);
+        let is_replicated = self.replicated_end(leader_state) >= self.committed;
+        let is_saved = self.hard_state.membership == self.saved.membership;
+        if !(has_committed && is_replicated && is_saved && self.is_membership_installed(leader_state)) {
+            return Err(ChangeRefused::PreviousChangePending);
         }
-        self.saved.membership.changed(change)
+        self.saved.membership.with_change(change)
     }
 
     /// [`super::Event::Change`]: the new members count as soon as the leader has them on disk.
-    pub(super) fn change(&mut self, change: MemberChange) {
-        if let Ok(next) = self.may_change(change) {
-            self.hard.membership = next;
+    pub(super) fn change_membership(&mut self, change: MemberChange) {
+        if let Ok(next) = self.check_change(change) {
+            self.hard_state.membership = next;
         }
     }
 
     /// Other members are on disk.
-    pub(super) fn installed(&mut self, now: Moment) {
+    pub(super) fn on_membership_saved(&mut self, now: Moment) {
         let membership = &self.saved.membership;
-        let State::Leader(leading) = &mut self.state else {
+        let State::Leader(leader_state) = &mut self.state else {
             // Whoever said yes to a pre-vote, said it to other members; and it may vote no more itself.
-            return self.follow(now, self.leader);
+            return self.become_follower(now, self.leader);
         };
-        let gone: Vec<MemberId> =
-            leading.progress.keys().copied().filter(|member| !membership.contains(*member)).collect();
-        for member in gone {
+        let removed: Vec<MemberId> =
+            leader_state.progress.keys().copied().filter(|member| !membership.contains(*member)).collect();
+        for member in removed {
             // Should it come back with another disk, nothing of what it had counts.
-            leading.progress.remove(&member);
-            leading.leaving.insert(member);
+            leader_state.progress.remove(&member);
+            leader_state.leaving.insert(member);
         }
-        leading.leaving.retain(|member| !membership.contains(*member));
+        leader_state.leaving.retain(|member| !membership.contains(*member));
         // Not at the next heartbeat: until a majority has them, nothing can be changed.
-        leading.heartbeat_at = now;
-        leading.voters_since = now;
-        self.keep_leading(now);
+        leader_state.heartbeat_at = now;
+        leader_state.voters_since = now;
+        self.tick_leader(now);
     }
 }
 
@@ -122,21 +122,21 @@ mod tests {
     }
 
     fn check(change: MemberChange, expected: Result<(&[u32], &[u32]), ChangeRefused>) {
-        let changed = membership(7, &[0, 1], &[2]).changed(change);
+        let changed = membership(7, &[0, 1], &[2]).with_change(change);
         assert_eq!(changed, expected.map(|(voters, learners)| membership(8, voters, learners)), "{change:?}");
     }
 
     #[test]
-    fn one_step_at_a_time() {
+    fn applies_single_member_changes_and_rejects_invalid_ones() {
         check(MemberChange::AddVoter(MemberId(2)), Ok((&[0, 1, 2], &[])));
         check(MemberChange::AddVoter(MemberId(3)), Ok((&[0, 1, 3], &[2])));
-        check(MemberChange::AddVoter(MemberId(1)), Err(ChangeRefused::Done));
+        check(MemberChange::AddVoter(MemberId(1)), Err(ChangeRefused::AlreadyApplied));
         check(MemberChange::RemoveVoter(MemberId(0)), Ok((&[1], &[2])));
-        check(MemberChange::RemoveVoter(MemberId(2)), Err(ChangeRefused::Done));
+        check(MemberChange::RemoveVoter(MemberId(2)), Err(ChangeRefused::AlreadyApplied));
         check(MemberChange::AddLearner(MemberId(3)), Ok((&[0, 1], &[2, 3])));
-        check(MemberChange::AddLearner(MemberId(1)), Err(ChangeRefused::Voter(MemberId(1))));
+        check(MemberChange::AddLearner(MemberId(1)), Err(ChangeRefused::AlreadyVoter(MemberId(1))));
         check(MemberChange::RemoveLearner(MemberId(2)), Ok((&[0, 1], &[])));
         let alone = membership(7, &[0], &[]);
-        assert_eq!(alone.changed(MemberChange::RemoveVoter(MemberId(0))), Err(ChangeRefused::LastVoter));
+        assert_eq!(alone.with_change(MemberChange::RemoveVoter(MemberId(0))), Err(ChangeRefused::LastVoter));
     }
 }

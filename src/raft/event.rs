@@ -52,14 +52,14 @@ pub enum Event {
     /// The process of a member has ended for certain: its connection was closed and a new one refused, or it shared this container.
     /// Told in order with its messages, so that nothing of its next life has been told before. Its lease binds no more: an election begins at once
     /// instead of after an election time.
-    Gone {
+    ProcessEnded {
         /// Who.
         member: MemberId,
     },
     /// What [`Action::Save`] asked for is on disk, synced, and will be found after a crash.
     Saved {
         /// What is.
-        hard: HardState,
+        hard_state: HardState,
     },
     /// It may be there or not. It is asked for again after a while; nothing that depends on it has been said.
     SaveFailed {
@@ -67,7 +67,7 @@ pub enum Event {
         reason: String,
     },
     /// The leader's marker of this term is in the log. From here on it may take writes.
-    Opened {
+    TermOpened {
         /// That of [`Action::Lead`].
         term: Term,
         /// Where the epoch begins.
@@ -89,7 +89,7 @@ pub enum Event {
     },
     /// Told to a leader: another link of a member has begun, and says itself what is there. What its older links have said counts no more, since the
     /// member may have lost it; they are not heard any more either.
-    Linked {
+    LinkOpened {
         /// Who.
         member: MemberId,
         /// That of the link.
@@ -103,34 +103,34 @@ pub enum Event {
         end: PhysicalOffset,
     },
     /// Told to a follower: its leader has deleted what its log needs next. It gives its log up, and begins anew at its next start.
-    Outrun {
+    LogGap {
         /// That of the link.
         term: Term,
         /// Where the leader's log begins.
-        first: PhysicalOffset,
+        leader_start: PhysicalOffset,
     },
     /// The own log is durable, as its flush mode defines it, up to here. A leader counts only what it is told after its [`Action::Lead`]:
-    /// the first time together with [`Event::Opened`], even if nothing has changed. A follower needs it while it is in doubt.
+    /// the first time together with [`Event::TermOpened`], even if nothing has changed. A follower needs it while it is in doubt.
     Durable {
         /// The end.
         end: PhysicalOffset,
     },
     /// The disk of the log failed: this life gives up leading, answers, votes and stands no more.
-    Broken {
+    DiskFailed {
         /// For logs.
         reason: String,
     },
     /// Whether the disk has room for messages. Nothing changes by itself: members tell their leader, which a successor is chosen by.
-    Room {
+    DiskSpace {
         /// Whether it has.
-        has_room: bool,
+        has_disk_space: bool,
     },
-    /// An operator or `preferredLeaderId` wants another leader, or this one's disk is full. Ask [`super::Raft::may_transfer`] before; otherwise a refusal is silent.
+    /// An operator or `preferredLeaderId` wants another leader, or this one's disk is full. Ask [`super::Raft::check_transfer`] before; otherwise a refusal is silent.
     Transfer {
         /// Whom.
         to: MemberId,
     },
-    /// Another membership (leader only). Ask [`super::Raft::may_change`] before; otherwise a refusal is silent.
+    /// Another membership (leader only). Ask [`super::Raft::check_change`] before; otherwise a refusal is silent.
     Change {
         /// One step.
         change: MemberChange,
@@ -153,7 +153,7 @@ pub enum MemberChange {
 /// What is to be done, in this order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Leads in this term: begin the epoch at the end of the log, append the marker, answer [`Event::Opened`] and [`Event::Durable`].
+    /// Leads in this term: begin the epoch at the end of the log, append the marker, answer [`Event::TermOpened`] and [`Event::Durable`].
     Lead {
         /// The epoch's number.
         term: Term,
@@ -174,7 +174,7 @@ pub enum Action {
     /// Put this on disk; answered by [`Event::Saved`] or [`Event::SaveFailed`], one at a time.
     Save {
         /// All of it.
-        hard: HardState,
+        hard_state: HardState,
     },
     /// Unreliable: may be lost, doubled, late, out of order. Never to itself.
     Send {

@@ -6,74 +6,74 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 impl Raft {
     /// [`Message::Heartbeat`] comes.
-    pub(super) fn heartbeat(
+    pub(super) fn on_heartbeat(
         &mut self,
         now: Moment,
         from: MemberId,
         (term, sent, committed): (Term, Moment, PhysicalOffset),
         membership: Membership,
     ) {
-        if self.is_deaf(now, term, &membership) {
+        if self.should_ignore_leader(now, term, &membership) {
             return;
         }
-        if term < self.hard.term {
+        if term < self.hard_state.term {
             // It leads no more, which it learns from the term.
-            return self.answer_heartbeat(from, sent);
+            return self.respond_to_heartbeat(from, sent);
         }
-        if term > self.hard.term {
+        if term > self.hard_state.term {
             self.adopt_term(now, term);
         }
         // A second leader of one term is another group under the same name: it gets no answer, and the first keeps its members.
-        let is_second = matches!(self.state, State::Leader(_)) || self.leader.is_some_and(|leader| leader != from);
-        if is_second {
+        let is_second_leader = matches!(self.state, State::Leader(_)) || self.leader.is_some_and(|leader| leader != from);
+        if is_second_leader {
             return;
         }
-        self.follow(now, Some(from));
-        self.heard_at = Some(now);
-        self.extension_millis = 0;
-        self.put_off_election(now);
-        self.learn_membership(now, membership);
+        self.become_follower(now, Some(from));
+        self.last_leader_contact = Some(now);
+        self.vote_extension_millis = 0;
+        self.reset_election_timer(now);
+        self.adopt_membership(now, membership);
         self.leader_committed = self.leader_committed.max(committed);
-        self.answer_heartbeat(from, sent);
+        self.respond_to_heartbeat(from, sent);
     }
 
-    fn answer_heartbeat(&mut self, to: MemberId, sent: Moment) {
-        let (term, membership, has_room) = (self.hard.term, self.hard.membership.id, self.has_room);
-        if self.saved.term == term && self.saved != self.hard {
+    fn respond_to_heartbeat(&mut self, to: MemberId, sent: Moment) {
+        let (term, membership, has_disk_space) = (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
+        if self.saved.term == term && self.saved != self.hard_state {
             // Its leader would step down over a slow write that the lease does not rest on. Until that ends, this one is no successor.
-            self.say(
+            self.send(
                 to,
                 Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },
             );
         }
-        self.promise(to, Message::HeartbeatAnswer { term, sent, membership, has_room });
+        self.send_after_save(to, Message::HeartbeatAnswer { term, sent, membership, has_room: has_disk_space });
     }
 
     /// The own log is as its leader's up to here.
-    pub(super) fn verified(&mut self, term: Term, end: PhysicalOffset) {
-        if term == self.hard.term && self.leader.is_some() {
-            self.verified = end;
+    pub(super) fn on_log_verified(&mut self, term: Term, end: PhysicalOffset) {
+        if term == self.hard_state.term && self.leader.is_some() {
+            self.verified_end = end;
         }
     }
 
     /// A member's process has ended. If it led, its lease has ended with it; who stands first is left to chance.
-    pub(super) fn gone(&mut self, now: Moment, member: MemberId) {
+    pub(super) fn on_process_ended(&mut self, now: Moment, member: MemberId) {
         if self.leader != Some(member) || !matches!(self.state, State::Follower) {
             return;
         }
         self.leader = None;
-        self.heard_at = None;
-        let wait = self.chance.between(0, self.options.heartbeat_millis);
+        self.last_leader_contact = None;
+        let wait = self.rng.between(0, self.options.heartbeat_millis);
         self.election_at = self.election_at.min(now.plus(wait));
     }
 
     /// [`Message::TakeOver`] comes: its leader has closed, waited until it holds everything, and leads no more in this term.
-    pub(super) fn take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
-        let is_settled = self.hard == self.saved;
-        let is_its_leader =
-            term == self.hard.term && self.leader == Some(from) && matches!(self.state, State::Follower);
-        if is_its_leader && is_settled && self.is_voter() && self.hard.doubt.is_none() {
-            self.stand(now, true, log);
+    pub(super) fn on_take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
+        let is_saved = self.hard_state == self.saved;
+        let is_from_leader =
+            term == self.hard_state.term && self.leader == Some(from) && matches!(self.state, State::Follower);
+        if is_from_leader && is_saved && self.is_voter() && self.hard_state.suspected_log_loss.is_none() {
+            self.start_election(now, true, log);
         }
     }
 }

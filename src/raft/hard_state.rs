@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{Doubt, MEMBERS_MAX, MemberId, Membership, MembershipId, Term};
+use super::{SuspectedLogLoss, MEMBERS_MAX, MemberId, Membership, MembershipId, Term};
 
 /// What must be on disk before any promise that depends on it: Raft's persistent state without the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,13 +15,13 @@ pub struct HardState {
     /// The members.
     pub membership: Membership,
     /// What it may lack of the bytes that it has acknowledged.
-    pub doubt: Option<Doubt>,
+    pub suspected_log_loss: Option<SuspectedLogLoss>,
 }
 
 /// The file `raftState` cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("raftState is wrong: {0}")]
-pub struct HardFileError(&'static str);
+pub struct HardStateFileError(&'static str);
 
 impl HardState {
     /// The content of the file `raftState`: a line for each fact, the last one a CRC-32 of those before.
@@ -51,11 +51,11 @@ impl HardState {
             list(voters),
             list(learners)
         );
-        lines.push_str(match self.doubt {
+        lines.push_str(match self.suspected_log_loss {
             None => "",
-            Some(Doubt::Tail) => "doubt=tail\n",
-            Some(Doubt::Anything) => "doubt=anything\n",
-            Some(Doubt::Log) => "doubt=log\n",
+            Some(SuspectedLogLoss::Tail) => "doubt=tail\n",
+            Some(SuspectedLogLoss::Unknown) => "doubt=anything\n",
+            Some(SuspectedLogLoss::WholeLog) => "doubt=log\n",
         });
         let crc = crc32fast::hash(lines.as_bytes());
         format!("{lines}crc={crc}\n")
@@ -64,49 +64,49 @@ impl HardState {
     /// From that content.
     ///
     /// # Errors
-    /// [`HardFileError`]: a member without its vote must not take part; the operator removes it from the group and adds it again.
-    pub fn from_file(text: &str) -> Result<HardState, HardFileError> {
-        let wrong = HardFileError;
-        let (lines, stated) = text.rsplit_once("crc=").ok_or(wrong("no line with a CRC"))?;
-        let stated: u32 = stated.trim_end().parse().map_err(|_| wrong("the CRC is not a number"))?;
-        if stated != crc32fast::hash(lines.as_bytes()) {
-            return Err(wrong("the CRC does not match"));
+    /// [`HardStateFileError`]: a member without its vote must not take part; the operator removes it from the group and adds it again.
+    pub fn from_file(text: &str) -> Result<HardState, HardStateFileError> {
+        let error = HardStateFileError;
+        let (lines, stored_crc) = text.rsplit_once("crc=").ok_or(error("no line with a CRC"))?;
+        let stored_crc: u32 = stored_crc.trim_end().parse().map_err(|_| error("the CRC is not a number"))?;
+        if stored_crc != crc32fast::hash(lines.as_bytes()) {
+            return Err(error("the CRC does not match"));
         }
         let mut lines = lines.lines();
         let mut value = |key: &'static str| {
-            lines.next().and_then(|line| line.strip_prefix(key)?.strip_prefix('=')).ok_or(wrong("a line is missing"))
+            lines.next().and_then(|line| line.strip_prefix(key)?.strip_prefix('=')).ok_or(error("a line is missing"))
         };
         let term = term(value("term")?)?;
         let voted_for = match value("votedFor")? {
             "" => None,
             text => Some(member(text)?),
         };
-        let id = value("membership")?.split_once('-').ok_or(wrong("membership is not term-version"))?;
-        let version = id.1.parse().map_err(|_| wrong("a version is not a number"))?;
+        let id = value("membership")?.split_once('-').ok_or(error("membership is not term-version"))?;
+        let version = id.1.parse().map_err(|_| error("a version is not a number"))?;
         let id = MembershipId { term: self::term(id.0)?, version };
         let (voters, learners) = (members(value("voters")?)?, members(value("learners")?)?);
         if voters.len() + learners.len() > MEMBERS_MAX || !voters.is_disjoint(&learners) {
-            return Err(wrong("too many members, or one twice"));
+            return Err(error("too many members, or one twice"));
         }
-        let doubt = match value("doubt") {
-            Ok("tail") => Some(Doubt::Tail),
-            Ok("log") => Some(Doubt::Log),
-            Ok(_) => Some(Doubt::Anything),
+        let suspected_log_loss = match value("doubt") {
+            Ok("tail") => Some(SuspectedLogLoss::Tail),
+            Ok("log") => Some(SuspectedLogLoss::WholeLog),
+            Ok(_) => Some(SuspectedLogLoss::Unknown),
             Err(_) => None,
         };
-        Ok(HardState { term, voted_for, membership: Membership { id, voters, learners }, doubt })
+        Ok(HardState { term, voted_for, membership: Membership { id, voters, learners }, suspected_log_loss })
     }
 }
 
-fn term(text: &str) -> Result<Term, HardFileError> {
-    text.parse().ok().filter(|term| *term >= 0).map(Term).ok_or(HardFileError("a term is not a number"))
+fn term(text: &str) -> Result<Term, HardStateFileError> {
+    text.parse().ok().filter(|term| *term >= 0).map(Term).ok_or(HardStateFileError("a term is not a number"))
 }
 
-fn member(text: &str) -> Result<MemberId, HardFileError> {
-    text.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(MemberId).ok_or(HardFileError("not a member"))
+fn member(text: &str) -> Result<MemberId, HardStateFileError> {
+    text.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(MemberId).ok_or(HardStateFileError("not a member"))
 }
 
-fn members(text: &str) -> Result<BTreeSet<MemberId>, HardFileError> {
+fn members(text: &str) -> Result<BTreeSet<MemberId>, HardStateFileError> {
     text.split(';').filter(|part| !part.is_empty()).map(member).collect()
 }
 
@@ -114,33 +114,33 @@ fn members(text: &str) -> Result<BTreeSet<MemberId>, HardFileError> {
 mod tests {
     use super::*;
 
-    fn check(hard: &HardState, text: &str) {
+    fn check(hard_state: &HardState, text: &str) {
         let crc = crc32fast::hash(text.as_bytes());
         let file = format!("{text}crc={crc}\n");
-        assert_eq!(hard.to_file(), file);
-        assert_eq!(HardState::from_file(&file).as_ref(), Ok(hard));
+        assert_eq!(hard_state.to_file(), file);
+        assert_eq!(HardState::from_file(&file).as_ref(), Ok(hard_state));
     }
 
     #[test]
-    fn the_file_comes_back() {
+    fn file_round_trips() {
         check(&HardState::default(), "term=0\nvotedFor=\nmembership=0-0\nvoters=\nlearners=\n");
-        let mut hard = HardState { term: Term(7), voted_for: Some(MemberId(1)), ..HardState::default() };
-        hard.membership = Membership::first([MemberId(0), MemberId(1), MemberId(12)]);
-        hard.membership.learners.insert(MemberId(3));
+        let mut hard_state = HardState { term: Term(7), voted_for: Some(MemberId(1)), ..HardState::default() };
+        hard_state.membership = Membership::initial([MemberId(0), MemberId(1), MemberId(12)]);
+        hard_state.membership.learners.insert(MemberId(3));
         let text = "term=7\nvotedFor=n1\nmembership=0-1\nvoters=n0;n1;n12\nlearners=n3\n";
-        check(&hard, text);
-        for (doubt, line) in
-            [(Doubt::Tail, "doubt=tail\n"), (Doubt::Anything, "doubt=anything\n"), (Doubt::Log, "doubt=log\n")]
+        check(&hard_state, text);
+        for (suspected_log_loss, line) in
+            [(SuspectedLogLoss::Tail, "doubt=tail\n"), (SuspectedLogLoss::Unknown, "doubt=anything\n"), (SuspectedLogLoss::WholeLog, "doubt=log\n")]
         {
-            check(&HardState { doubt: Some(doubt), ..hard.clone() }, &format!("{text}{line}"));
+            check(&HardState { suspected_log_loss: Some(suspected_log_loss), ..hard_state.clone() }, &format!("{text}{line}"));
         }
     }
 
     #[test]
-    fn every_cut_and_every_turned_byte_is_noticed() {
-        let membership = Membership::first([MemberId(1)]);
-        let doubt = Some(Doubt::Tail);
-        let file = HardState { term: Term(7), voted_for: Some(MemberId(1)), membership, doubt }.to_file();
+    fn every_truncation_and_bit_flip_is_detected() {
+        let membership = Membership::initial([MemberId(1)]);
+        let suspected_log_loss = Some(SuspectedLogLoss::Tail);
+        let file = HardState { term: Term(7), voted_for: Some(MemberId(1)), membership, suspected_log_loss }.to_file();
         for end in 0..file.len() - 1 {
             assert!(HardState::from_file(&file[..end]).is_err(), "{end}");
         }

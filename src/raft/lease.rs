@@ -7,34 +7,34 @@
 //! voter        hears |<-- election time: votes for nobody -->|
 //! ```
 
-use super::leading::Leading;
+use super::leading::LeaderState;
 use super::{MemberId, Raft};
 use crate::protocol::ids::Moment;
 
 impl Raft {
     /// Since when a majority is known to stand by the leader: the oldest of the newest heartbeats that a majority has answered, by when they were
     /// sent.
-    fn stood_by(&self, now: Moment, heard: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
-        self.saved.membership.reached(|member| if member == self.me { Some(now) } else { heard(member) }).flatten()
+    fn quorum_acked_at(&self, now: Moment, acked_at: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
+        self.saved.membership.quorum_value(|member| if member == self.me { Some(now) } else { acked_at(member) }).flatten()
     }
 
     /// Whether no other member can have been elected.
-    pub(super) fn holds_lease(&self, now: Moment, leading: &Leading) -> bool {
-        let answered = |member: MemberId| leading.progress.get(&member).and_then(|progress| progress.answered);
-        self.stood_by(now, answered).is_some_and(|since| now.since(since) < self.options.lease_millis())
+    pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
+        let acked_at = |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
+        self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
     }
 
     /// When a leader that hears nothing more must have stopped. The votes it was elected by count as an answer, and so does a new membership.
-    pub(super) fn stops_at(&self, now: Moment, leading: &Leading) -> Moment {
-        let answered = |member: MemberId| {
-            let answered = leading.progress.get(&member).and_then(|progress| progress.answered);
-            Some(answered.map_or(leading.voters_since, |answered| answered.max(leading.voters_since)))
+    pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
+        let acked_at = |member: MemberId| {
+            let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
+            Some(acked_at.map_or(leader_state.voters_since, |acked_at| acked_at.max(leader_state.voters_since)))
         };
-        self.stood_by(now, answered).unwrap_or(leading.voters_since).plus(self.options.election_min_millis)
+        self.quorum_acked_at(now, acked_at).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)
     }
 
     /// Whether a voter has promised some leader to vote for nobody yet.
-    pub(super) fn is_bound(&self, now: Moment) -> bool {
-        self.heard_at.is_some_and(|heard| now.since(heard) < self.options.election_min_millis)
+    pub(super) fn is_in_leader_lease(&self, now: Moment) -> bool {
+        self.last_leader_contact.is_some_and(|contact| now.since(contact) < self.options.election_min_millis)
     }
 }

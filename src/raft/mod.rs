@@ -28,7 +28,7 @@
 //! | matchIndex\[\] | [`Event::Matched`], only of links of the own term | 5.3, 5.4.2 |
 //! | commitIndex | [`Action::Commit`]: `commit.rs` | 5.3, 5.4.2 |
 //! | lastApplied | the store's dispatch, below the commit offset | 5.3 |
-//! | no-op at the begin of a term | the marker, [`Event::Opened`] | 8 |
+//! | no-op at the begin of a term | the marker, [`Event::TermOpened`] | 8 |
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
 //! | leadership transfer, TimeoutNow | [`Event::Transfer`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
@@ -63,8 +63,8 @@ mod tests;
 pub use self::core::Raft;
 pub use crate::protocol::raft::{Envelope, LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message, Term};
 pub use change::ChangeRefused;
-pub use doubt::Doubt;
+pub use doubt::SuspectedLogLoss;
 pub use event::{Action, Event, MemberChange, Options, Role};
-pub use hard_state::{HardFileError, HardState};
+pub use hard_state::{HardStateFileError, HardState};
 pub use leading::Progress;
 pub use transfer::TransferRefused;

@@ -7,36 +7,36 @@ const LOG: LogEnd = LogEnd { epoch: Term(2), end: PhysicalOffset(100) };
 
 /// Member 0 of three, in term 2, at a time when it is bound to nobody.
 fn member() -> Raft {
-    let membership = Membership::first([MemberId(0), MemberId(1), MemberId(2)]);
-    let hard = HardState { term: Term(2), membership, ..HardState::default() };
-    Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(-10_000), 1)
+    let membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
+    let hard_state = HardState { term: Term(2), membership, ..HardState::default() };
+    Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-10_000), 1)
 }
 
-fn turn(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
+fn handle(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
     let mut actions = Vec::new();
     raft.handle(Moment(now), event, LOG, &mut actions);
     actions
 }
 
 /// What it answers another member, all that must be saved saved.
-fn answers(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
-    let mut waiting = vec![Event::Message { from: MemberId(from), message }];
-    let mut answers = Vec::new();
-    while let Some(event) = waiting.pop() {
-        for action in turn(raft, now, event) {
+fn responses(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
+    let mut pending = vec![Event::Message { from: MemberId(from), message }];
+    let mut responses = Vec::new();
+    while let Some(event) = pending.pop() {
+        for action in handle(raft, now, event) {
             match action {
-                Action::Save { hard } => waiting.push(Event::Saved { hard }),
-                Action::Send { to, message } if to == MemberId(from) => answers.push(message),
+                Action::Save { hard_state } => pending.push(Event::Saved { hard_state }),
+                Action::Send { to, message } if to == MemberId(from) => responses.push(message),
                 _ => {}
             }
         }
     }
-    answers
+    responses
 }
 
-fn vote(term: i32, epoch: i32, end: i64, takes_over: bool) -> Message {
+fn vote(term: i32, epoch: i32, end: i64, is_transfer: bool) -> Message {
     let log = LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) };
-    Message::Vote { term: Term(term), log, membership: member().membership().clone(), takes_over }
+    Message::Vote { term: Term(term), log, membership: member().membership().clone(), takes_over: is_transfer }
 }
 
 fn heartbeat(term: i32, committed: i64) -> Message {
@@ -44,123 +44,123 @@ fn heartbeat(term: i32, committed: i64) -> Message {
     Message::Heartbeat { term: Term(term), sent: Moment(7), committed: PhysicalOffset(committed), membership }
 }
 
-fn vote_answer(term: i32, granted: bool) -> Vec<Message> {
+fn vote_response(term: i32, granted: bool) -> Vec<Message> {
     vec![Message::VoteAnswer { term: Term(term), granted }]
 }
 
 #[test]
-fn a_vote_goes_to_a_log_that_is_as_good() {
+fn a_vote_requires_an_up_to_date_log() {
     let check = |message: Message, expected: Vec<Message>| {
-        assert_eq!(answers(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
+        assert_eq!(responses(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
     };
-    check(vote(3, 2, 100, false), vote_answer(3, true));
-    check(vote(3, 3, 10, false), vote_answer(3, true));
-    check(vote(3, 2, 99, false), vote_answer(3, false));
-    check(vote(3, 1, 900, false), vote_answer(3, false));
-    check(vote(2, 2, 100, false), vote_answer(2, true));
-    check(vote(1, 2, 100, false), vote_answer(2, false));
+    check(vote(3, 2, 100, false), vote_response(3, true));
+    check(vote(3, 3, 10, false), vote_response(3, true));
+    check(vote(3, 2, 99, false), vote_response(3, false));
+    check(vote(3, 1, 900, false), vote_response(3, false));
+    check(vote(2, 2, 100, false), vote_response(2, true));
+    check(vote(1, 2, 100, false), vote_response(2, false));
     check(vote(i32::MAX, 2, 100, false), vec![]);
 }
 
 #[test]
 fn a_vote_is_given_once_in_a_term() {
     let mut raft = member();
-    assert_eq!(answers(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_answer(3, true));
-    assert_eq!(answers(&mut raft, 0, 2, vote(3, 2, 900, false)), vote_answer(3, false));
-    assert_eq!(answers(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_answer(3, true));
-    assert_eq!(answers(&mut raft, 0, 2, vote(4, 2, 900, false)), vote_answer(4, true));
+    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 0, 2, vote(3, 2, 900, false)), vote_response(3, false));
+    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(responses(&mut raft, 0, 2, vote(4, 2, 900, false)), vote_response(4, true));
 }
 
 #[test]
-fn a_voter_that_hears_its_leader_votes_for_nobody_else() {
+fn a_voter_with_a_live_leader_ignores_vote_requests() {
     let mut raft = member();
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(answers(&mut raft, 999, 2, vote(3, 2, 100, false)), vec![]);
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    assert_eq!(responses(&mut raft, 999, 2, vote(3, 2, 100, false)), vec![]);
     assert_eq!((raft.term(), raft.leader()), (Term(2), Some(MemberId(1))));
-    assert_eq!(answers(&mut raft, 999, 2, vote(3, 2, 100, true)), vote_answer(3, true));
+    assert_eq!(responses(&mut raft, 999, 2, vote(3, 2, 100, true)), vote_response(3, true));
     let mut raft = member();
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(answers(&mut raft, 1_000, 2, vote(3, 2, 100, false)), vote_answer(3, true));
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    assert_eq!(responses(&mut raft, 1_000, 2, vote(3, 2, 100, false)), vote_response(3, true));
     let mut raft = member();
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    turn(&mut raft, 10, Event::Gone { member: MemberId(1) });
-    assert_eq!(answers(&mut raft, 10, 2, vote(3, 2, 100, false)), vote_answer(3, true));
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    handle(&mut raft, 10, Event::ProcessEnded { member: MemberId(1) });
+    assert_eq!(responses(&mut raft, 10, 2, vote(3, 2, 100, false)), vote_response(3, true));
 }
 
 #[test]
 fn a_pre_vote_changes_nothing() {
-    let ask = |raft: &mut Raft, now, term| {
+    let request_vote = |raft: &mut Raft, now, term| {
         let membership = member().membership().clone();
         let saved = raft.saved().clone();
         let message = Message::PreVote { term: Term(term), log: LOG, membership: membership.clone() };
-        let found = answers(raft, now, 1, message);
+        let actual = responses(raft, now, 1, message);
         assert_eq!(raft.saved(), &saved);
-        let answer = |granted| Message::PreVoteAnswer { term: Term(2), asked: Term(term), granted, membership };
-        found == [answer(true)]
+        let response = |granted| Message::PreVoteAnswer { term: Term(2), asked: Term(term), granted, membership };
+        actual == [response(true)]
     };
     let mut raft = member();
-    assert!(ask(&mut raft, 0, 3) && ask(&mut raft, 0, 9) && !ask(&mut raft, 0, 2));
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    assert!(!ask(&mut raft, 999, 3) && ask(&mut raft, 1_000, 3));
+    assert!(request_vote(&mut raft, 0, 3) && request_vote(&mut raft, 0, 9) && !request_vote(&mut raft, 0, 2));
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    assert!(!request_vote(&mut raft, 999, 3) && request_vote(&mut raft, 1_000, 3));
 }
 
 #[test]
-fn a_follower_commits_what_is_its_leaders() {
+fn a_follower_commits_only_what_matches_the_leader() {
     let mut raft = member();
-    answers(&mut raft, 0, 1, heartbeat(2, 80));
+    responses(&mut raft, 0, 1, heartbeat(2, 80));
     assert_eq!(raft.committed(), PhysicalOffset(0), "nobody has compared the logs yet");
     let matched = |term, end| Event::Matched { member: MemberId(0), term: Term(term), end: PhysicalOffset(end) };
-    assert_eq!(turn(&mut raft, 0, matched(1, 100)), []);
-    assert_eq!(turn(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
-    assert_eq!(turn(&mut raft, 0, matched(2, 90)), [Action::Commit { end: PhysicalOffset(80) }]);
-    answers(&mut raft, 0, 1, heartbeat(2, 70));
+    assert_eq!(handle(&mut raft, 0, matched(1, 100)), []);
+    assert_eq!(handle(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
+    assert_eq!(handle(&mut raft, 0, matched(2, 90)), [Action::Commit { end: PhysicalOffset(80) }]);
+    responses(&mut raft, 0, 1, heartbeat(2, 70));
     assert_eq!(raft.committed(), PhysicalOffset(80));
 }
 
 #[test]
 fn a_learner_and_a_broken_member_do_not_vote() {
     let mut raft = member();
-    turn(&mut raft, 0, Event::Broken { reason: "no".to_owned() });
-    assert_eq!(answers(&mut raft, 0, 1, vote(3, 2, 100, false)), vec![]);
+    handle(&mut raft, 0, Event::DiskFailed { reason: "no".to_owned() });
+    assert_eq!(responses(&mut raft, 0, 1, vote(3, 2, 100, false)), vec![]);
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
-    let mut membership = Membership::first([MemberId(1), MemberId(2)]);
+    let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
     membership.learners.insert(MemberId(0));
-    let hard = HardState { term: Term(2), membership: membership.clone(), ..HardState::default() };
-    let mut raft = Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(-10_000), 1);
+    let hard_state = HardState { term: Term(2), membership: membership.clone(), ..HardState::default() };
+    let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-10_000), 1);
     let message = Message::Vote { term: Term(3), log: LOG, membership, takes_over: false };
-    assert_eq!(answers(&mut raft, 0, 1, message), vote_answer(3, false));
+    assert_eq!(responses(&mut raft, 0, 1, message), vote_response(3, false));
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
 }
 
 #[test]
 fn a_sole_voter_leads_at_once() {
-    let hard = HardState { membership: Membership::first([MemberId(0)]), ..HardState::default() };
-    let mut raft = Raft::new(Options::default(), MemberId(0), hard.clone(), PhysicalOffset(0), Moment(50), 1);
+    let hard_state = HardState { membership: Membership::initial([MemberId(0)]), ..HardState::default() };
+    let mut raft = Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(50), 1);
     let mut actions = Vec::new();
-    raft.upkeep(raft.next_deadline(), LOG, &mut actions);
+    raft.tick(raft.next_deadline(), LOG, &mut actions);
     // Its log has epochs up to 2, of a time without a group.
-    let elected = HardState { term: Term(3), voted_for: Some(MemberId(0)), ..hard };
+    let elected = HardState { term: Term(3), voted_for: Some(MemberId(0)), ..hard_state };
     let follow = Action::Follow { term: Term(3), leader: None };
-    assert_eq!(actions, [follow, Action::Save { hard: elected.clone() }]);
+    assert_eq!(actions, [follow, Action::Save { hard_state: elected.clone() }]);
     let mut rewritten = elected.clone();
     rewritten.membership.id.term = Term(3);
-    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard: rewritten }];
-    assert_eq!(turn(&mut raft, 50, Event::Saved { hard: elected }), lead);
+    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: rewritten }];
+    assert_eq!(handle(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
     assert!(!raft.may_accept_writes(Moment(50)));
-    turn(&mut raft, 50, Event::Opened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
+    handle(&mut raft, 50, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
     assert!(raft.may_accept_writes(Moment(50)) && raft.may_accept_writes(Moment(50_000)));
-    let durable = turn(&mut raft, 50, Event::Durable { end: PhysicalOffset(100) });
+    let durable = handle(&mut raft, 50, Event::Durable { end: PhysicalOffset(100) });
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
 }
 
 /// Nothing binds a member that was in no term yet. What it does not know is whether another one brings the log of a master.
 #[test]
-fn a_new_group_asks_all_its_voters_at_once_and_a_majority_later() {
+fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
     let check = |at: i64, log: LogEnd, granting: &[u32], expected: Role| {
-        let hard = HardState { membership: member().membership().clone(), ..HardState::default() };
-        let mut raft = Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(0), 1);
+        let hard_state = HardState { membership: member().membership().clone(), ..HardState::default() };
+        let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         assert!(raft.next_deadline() <= Moment(200));
-        raft.upkeep(Moment(at), log, &mut Vec::new());
+        raft.tick(Moment(at), log, &mut Vec::new());
         for from in granting {
             let (term, membership) = (raft.term(), member().membership().clone());
             let message = Message::PreVoteAnswer { term, asked: term.next(), granted: true, membership };
@@ -177,105 +177,105 @@ fn a_new_group_asks_all_its_voters_at_once_and_a_majority_later() {
 }
 
 #[test]
-fn a_leader_knows_who_is_still_behind() {
+fn a_leader_detects_lagging_followers() {
     let mut raft = member();
     let now = raft.next_deadline();
-    raft.upkeep(now, LOG, &mut Vec::new());
+    raft.tick(now, LOG, &mut Vec::new());
     let membership = member().membership().clone();
-    answers(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
-    answers(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
+    responses(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
+    responses(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
     assert_eq!(raft.role(), Role::Leader);
-    assert!(!raft.is_anybody_behind(now, LOG.end), "nobody has answered");
+    assert!(!raft.has_lagging_follower(now, LOG.end), "nobody has answered");
     let membership = raft.membership().id;
     let message = Message::HeartbeatAnswer { term: Term(3), sent: now, membership, has_room: true };
-    answers(&mut raft, now.0, 2, message);
-    assert!(raft.is_anybody_behind(now, LOG.end) && !raft.is_anybody_behind(now.plus(60_000), LOG.end));
-    turn(&mut raft, now.0, Event::Matched { member: MemberId(2), term: Term(3), end: LOG.end });
-    assert!(!raft.is_anybody_behind(now, LOG.end));
+    responses(&mut raft, now.0, 2, message);
+    assert!(raft.has_lagging_follower(now, LOG.end) && !raft.has_lagging_follower(now.plus(60_000), LOG.end));
+    handle(&mut raft, now.0, Event::Matched { member: MemberId(2), term: Term(3), end: LOG.end });
+    assert!(!raft.has_lagging_follower(now, LOG.end));
 }
 
 #[test]
-fn a_second_voter_is_given_time_to_answer() {
-    let hard = HardState { membership: Membership::first([MemberId(0)]), ..HardState::default() };
-    let mut raft = Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(0), 1);
-    let mut waiting = Vec::new();
-    raft.upkeep(Moment(0), LOG, &mut waiting);
-    let save_all = |raft: &mut Raft, now, mut waiting: Vec<Action>| {
-        while let Some(action) = waiting.pop() {
-            if let Action::Save { hard } = action {
-                waiting.extend(turn(raft, now, Event::Saved { hard }));
+fn an_added_voter_gets_an_election_timeout_to_respond() {
+    let hard_state = HardState { membership: Membership::initial([MemberId(0)]), ..HardState::default() };
+    let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
+    let mut pending = Vec::new();
+    raft.tick(Moment(0), LOG, &mut pending);
+    let save_all = |raft: &mut Raft, now, mut pending: Vec<Action>| {
+        while let Some(action) = pending.pop() {
+            if let Action::Save { hard_state } = action {
+                pending.extend(handle(raft, now, Event::Saved { hard_state }));
             }
         }
     };
-    save_all(&mut raft, 0, waiting);
-    turn(&mut raft, 0, Event::Opened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
-    turn(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
-    let waiting = turn(&mut raft, 60_000, Event::Change { change: MemberChange::AddVoter(MemberId(1)) });
-    save_all(&mut raft, 60_000, waiting);
+    save_all(&mut raft, 0, pending);
+    handle(&mut raft, 0, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
+    handle(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
+    let pending = handle(&mut raft, 60_000, Event::Change { change: MemberChange::AddVoter(MemberId(1)) });
+    save_all(&mut raft, 60_000, pending);
     assert_eq!((raft.role(), raft.membership().voters.len()), (Role::Leader, 2));
     assert!(!raft.may_accept_writes(Moment(60_000)), "the second has promised nothing yet");
-    raft.upkeep(Moment(60_999), LOG, &mut Vec::new());
+    raft.tick(Moment(60_999), LOG, &mut Vec::new());
     assert_eq!(raft.role(), Role::Leader);
-    raft.upkeep(Moment(61_000), LOG, &mut Vec::new());
+    raft.tick(Moment(61_000), LOG, &mut Vec::new());
     assert_eq!(raft.role(), Role::Follower);
 }
 
 /// Member 0 of three, which had a leader and may have lost bytes since; it began at 0.
-fn doubtful(doubt: Doubt) -> Raft {
-    let mut hard = HardState {
+fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
+    let mut hard_state = HardState {
         term: Term(2),
-        doubt: Some(doubt),
+        suspected_log_loss: Some(log_loss),
         membership: member().membership().clone(),
         ..HardState::default()
     };
-    hard.membership.id.term = Term(1);
-    Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(0), 1)
+    hard_state.membership.id.term = Term(1);
+    Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1)
 }
 
 /// The vote is on disk and binds it, but counts only when all have voted so.
 #[test]
-fn who_may_lack_bytes_votes_for_the_case_that_everybody_does() {
-    let check = |doubt: Doubt, at: i64, is_sure: bool| {
-        let mut raft = doubtful(doubt);
+fn a_member_with_suspected_log_loss_votes_conditionally() {
+    let check = |log_loss: SuspectedLogLoss, at: i64, is_trusted: bool| {
+        let mut raft = member_with_log_loss(log_loss);
         let membership = raft.membership().clone();
-        let ask =
+        let request_vote =
             |term: i32| Message::Vote { term: Term(term), log: LOG, membership: membership.clone(), takes_over: false };
-        let before = Message::PreVote { term: Term(3), log: LOG, membership: membership.clone() };
-        let asked = if is_sure { Term(3) } else { Term(0) };
-        let answer = Message::PreVoteAnswer { term: Term(2), asked, granted: true, membership: membership.clone() };
-        assert_eq!(answers(&mut raft, at, 1, before), [answer], "{doubt:?} at {at}");
-        let answer = match is_sure {
+        let pre_vote = Message::PreVote { term: Term(3), log: LOG, membership: membership.clone() };
+        let requested_term = if is_trusted { Term(3) } else { Term(0) };
+        let response = Message::PreVoteAnswer { term: Term(2), asked: requested_term, granted: true, membership: membership.clone() };
+        assert_eq!(responses(&mut raft, at, 1, pre_vote), [response], "{log_loss:?} at {at}");
+        let response = match is_trusted {
             true => Message::VoteAnswer { term: Term(3), granted: true },
             false => {
                 Message::PreVoteAnswer { term: Term(3), asked: Term(3), granted: true, membership: membership.clone() }
             }
         };
-        assert_eq!(answers(&mut raft, at, 1, ask(3)), [answer], "{doubt:?} at {at}");
+        assert_eq!(responses(&mut raft, at, 1, request_vote(3)), [response], "{log_loss:?} at {at}");
         assert_eq!(raft.saved().voted_for, Some(MemberId(1)));
-        assert_eq!(answers(&mut raft, at, 2, ask(3)), vote_answer(3, false));
+        assert_eq!(responses(&mut raft, at, 2, request_vote(3)), vote_response(3, false));
     };
-    check(Doubt::Tail, 1_000, false);
-    check(Doubt::Tail, 39_999, false);
+    check(SuspectedLogLoss::Tail, 1_000, false);
+    check(SuspectedLogLoss::Tail, 39_999, false);
     // A majority has lost its power, and the rest does not come.
-    check(Doubt::Tail, 40_000, true);
-    check(Doubt::Anything, 1_000_000, false);
+    check(SuspectedLogLoss::Tail, 40_000, true);
+    check(SuspectedLogLoss::Unknown, 1_000_000, false);
 }
 
 #[test]
-fn votes_for_the_case_of_all_elect_with_all_only() {
-    let check = |own: Option<Doubt>, sure: &[u32], with_all: &[u32], expected: Role| {
-        let mut hard = HardState { term: Term(2), doubt: own, ..member().saved().clone() };
-        hard.membership.id.term = Term(1);
-        let mut raft = Raft::new(Options::default(), MemberId(0), hard, PhysicalOffset(0), Moment(0), 1);
-        let mut waiting = Vec::new();
+fn conditional_votes_count_only_when_unanimous() {
+    let check = |own: Option<SuspectedLogLoss>, trusted: &[u32], conditional: &[u32], expected: Role| {
+        let mut hard_state = HardState { term: Term(2), suspected_log_loss: own, ..member().saved().clone() };
+        hard_state.membership.id.term = Term(1);
+        let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
+        let mut pending = Vec::new();
         let now = raft.next_deadline();
-        raft.upkeep(now, LOG, &mut waiting);
+        raft.tick(now, LOG, &mut pending);
         let membership = raft.membership().clone();
-        let hears = |raft: &mut Raft, from: u32, message: Message| {
-            let mut actions = turn(raft, now.0, Event::Message { from: MemberId(from), message });
+        let deliver = |raft: &mut Raft, from: u32, message: Message| {
+            let mut actions = handle(raft, now.0, Event::Message { from: MemberId(from), message });
             while let Some(action) = actions.pop() {
-                if let Action::Save { hard } = action {
-                    actions.extend(turn(raft, now.0, Event::Saved { hard }));
+                if let Action::Save { hard_state } = action {
+                    actions.extend(handle(raft, now.0, Event::Saved { hard_state }));
                 }
             }
         };
@@ -285,85 +285,85 @@ fn votes_for_the_case_of_all_elect_with_all_only() {
                 continue;
             }
             for from in [1, 2] {
-                let (is_sure, is_with_all) = (sure.contains(&from), with_all.contains(&from));
+                let (is_trusted, is_conditional) = (trusted.contains(&from), conditional.contains(&from));
                 let (term, membership) = (Term(term), membership.clone());
-                let message = match (term, is_sure, is_with_all) {
+                let message = match (term, is_trusted, is_conditional) {
                     (Term(2), true, _) => Message::PreVoteAnswer { term, asked: Term(3), granted: true, membership },
                     (Term(2), _, true) => Message::PreVoteAnswer { term, asked: Term(0), granted: true, membership },
                     (_, true, _) => Message::VoteAnswer { term, granted: true },
                     (_, _, true) => Message::PreVoteAnswer { term, asked: term, granted: true, membership },
                     _ => continue,
                 };
-                hears(&mut raft, from, message);
+                deliver(&mut raft, from, message);
             }
         }
-        assert_eq!(raft.role(), expected, "{own:?} {sure:?} {with_all:?}");
-        assert_eq!(raft.needs_everybody(), expected != Role::Leader);
-        assert_eq!(raft.saved().doubt.is_none(), expected == Role::Leader || own.is_none());
+        assert_eq!(raft.role(), expected, "{own:?} {trusted:?} {conditional:?}");
+        assert_eq!(raft.needs_all_voters(), expected != Role::Leader);
+        assert_eq!(raft.saved().suspected_log_loss.is_none(), expected == Role::Leader || own.is_none());
     };
     check(None, &[1], &[], Role::Leader);
     check(None, &[], &[1], Role::PreCandidate);
     check(None, &[], &[1, 2], Role::Leader);
-    check(Some(Doubt::Tail), &[1], &[], Role::PreCandidate);
-    check(Some(Doubt::Tail), &[1, 2], &[], Role::Leader);
-    check(Some(Doubt::Anything), &[1], &[2], Role::Leader);
-    check(Some(Doubt::Anything), &[], &[1], Role::PreCandidate);
+    check(Some(SuspectedLogLoss::Tail), &[1], &[], Role::PreCandidate);
+    check(Some(SuspectedLogLoss::Tail), &[1, 2], &[], Role::Leader);
+    check(Some(SuspectedLogLoss::Unknown), &[1], &[2], Role::Leader);
+    check(Some(SuspectedLogLoss::Unknown), &[], &[1], Role::PreCandidate);
 }
 
 #[test]
-fn who_has_all_that_its_leader_had_lacks_nothing() {
-    let mut raft = doubtful(Doubt::Tail);
+fn catching_up_with_the_leader_clears_suspected_log_loss() {
+    let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
     let matched = |end| Event::Matched { member: MemberId(0), term: Term(2), end: PhysicalOffset(end) };
-    let safe = |end| Event::Durable { end: PhysicalOffset(end) };
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    let mut told = |event: Event| {
-        let saves = turn(&mut raft, 0, event).into_iter().find_map(|action| match action {
-            Action::Save { hard } => Some(hard),
+    let durable = |end| Event::Durable { end: PhysicalOffset(end) };
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    let mut clears_log_loss = |event: Event| {
+        let saves = handle(&mut raft, 0, event).into_iter().find_map(|action| match action {
+            Action::Save { hard_state } => Some(hard_state),
             _ => None,
         });
-        saves.is_some_and(|hard| hard.doubt.is_none())
+        saves.is_some_and(|hard_state| hard_state.suspected_log_loss.is_none())
     };
-    assert!(!told(safe(100)) && !told(matched(100)), "nobody has said how much there is");
-    assert!(!told(Event::Following { term: Term(1), end: PhysicalOffset(50) }));
-    assert!(!told(Event::Following { term: Term(2), end: PhysicalOffset(90) }) || !told(safe(80)));
-    let mut raft = doubtful(Doubt::Tail);
-    answers(&mut raft, 0, 1, heartbeat(2, 0));
-    turn(&mut raft, 0, Event::Following { term: Term(2), end: PhysicalOffset(90) });
-    for event in [matched(100), safe(80), matched(89), safe(100)] {
-        assert_eq!(turn(&mut raft, 0, event), [], "not before all of it is here and safe");
+    assert!(!clears_log_loss(durable(100)) && !clears_log_loss(matched(100)), "nobody has said how much there is");
+    assert!(!clears_log_loss(Event::Following { term: Term(1), end: PhysicalOffset(50) }));
+    assert!(!clears_log_loss(Event::Following { term: Term(2), end: PhysicalOffset(90) }) || !clears_log_loss(durable(80)));
+    let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
+    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    handle(&mut raft, 0, Event::Following { term: Term(2), end: PhysicalOffset(90) });
+    for event in [matched(100), durable(80), matched(89), durable(100)] {
+        assert_eq!(handle(&mut raft, 0, event), [], "not before all of it is here and safe");
     }
-    assert!(matches!(&turn(&mut raft, 0, matched(90))[..], [Action::Save { hard }] if hard.doubt.is_none()));
+    assert!(matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard.suspected_log_loss.is_none()));
 }
 
 /// Its disk is new: a leader that lives by its former word must end before it is followed.
 #[test]
-fn who_has_forgotten_its_promises_answers_no_heartbeat_at_first() {
-    let hard =
-        HardState { doubt: Some(Doubt::Anything), membership: member().membership().clone(), ..HardState::default() };
-    let new = || Raft::new(Options::default(), MemberId(0), hard.clone(), PhysicalOffset(0), Moment(0), 1);
+fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
+    let hard_state =
+        HardState { suspected_log_loss: Some(SuspectedLogLoss::Unknown), membership: member().membership().clone(), ..HardState::default() };
+    let new = || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
     let mut raft = new();
-    assert_eq!(answers(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
-    assert_eq!(answers(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
+    assert_eq!(responses(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
+    assert_eq!(responses(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
     // It has a part in that term: nothing of it is forgotten.
     let mut raft = new();
-    answers(&mut raft, 10, 1, vote(3, 2, 100, false));
-    assert_eq!(answers(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
+    responses(&mut raft, 10, 1, vote(3, 2, 100, false));
+    assert_eq!(responses(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
 }
 
 #[test]
-fn a_slow_vote_counts_unless_the_candidate_has_stood_still() {
+fn a_slow_vote_counts_unless_the_candidate_stalled() {
     for (step, expected) in [(100, Role::Leader), (1_000, Role::PreCandidate)] {
         let mut raft = member();
-        raft.upkeep(Moment(0), LOG, &mut Vec::new());
+        raft.tick(Moment(0), LOG, &mut Vec::new());
         let membership = raft.membership().clone();
         let message = Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership };
-        let Some(Action::Save { hard }) = turn(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
+        let Some(Action::Save { hard_state }) = handle(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
         else {
             panic!("it stands");
         };
-        turn(&mut raft, 1_000, Event::Saved { hard });
-        (1_000..=2_000).step_by(step).for_each(|now| raft.upkeep(Moment(now), LOG, &mut Vec::new()));
-        answers(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
+        handle(&mut raft, 1_000, Event::Saved { hard_state });
+        (1_000..=2_000).step_by(step).for_each(|now| raft.tick(Moment(now), LOG, &mut Vec::new()));
+        responses(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
         assert_eq!(raft.role(), expected);
     }
 }

@@ -8,9 +8,9 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Transfer {
     pub(super) to: MemberId,
-    pub(super) until: Moment,
+    pub(super) deadline: Moment,
     /// It was told to stand, and voters will not look at this leader's lease: this leader never takes a write again in its term.
-    pub(super) told: bool,
+    pub(super) is_take_over_sent: bool,
 }
 
 /// Why leadership cannot be handed over now.
@@ -24,13 +24,13 @@ pub enum TransferRefused {
     Transferring,
     /// To itself.
     #[error("that member leads already")]
-    Done,
+    AlreadyLeader,
     /// A learner or a stranger.
     #[error("that member does not vote")]
     NotVoter,
     /// It has answered no heartbeat for the time of a lease.
     #[error("that member does not answer")]
-    Silent,
+    Unresponsive,
 }
 
 impl Raft {
@@ -38,99 +38,99 @@ impl Raft {
     ///
     /// # Errors
     /// [`TransferRefused`].
-    pub fn may_transfer(&self, now: Moment, to: MemberId) -> Result<(), TransferRefused> {
-        let State::Leader(leading) = &self.state else { return Err(TransferRefused::NotLeader) };
-        if leading.transfer.is_some() {
+    pub fn check_transfer(&self, now: Moment, to: MemberId) -> Result<(), TransferRefused> {
+        let State::Leader(leader_state) = &self.state else { return Err(TransferRefused::NotLeader) };
+        if leader_state.transfer.is_some() {
             return Err(TransferRefused::Transferring);
         }
         if to == self.me {
-            return Err(TransferRefused::Done);
+            return Err(TransferRefused::AlreadyLeader);
         }
         if !self.saved.membership.voters.contains(&to) {
             return Err(TransferRefused::NotVoter);
         }
-        match leading.progress.get(&to).is_some_and(|progress| self.answers(now, *progress)) {
+        match leader_state.progress.get(&to).is_some_and(|progress| self.is_responsive(now, *progress)) {
             true => Ok(()),
-            false => Err(TransferRefused::Silent),
+            false => Err(TransferRefused::Unresponsive),
         }
     }
 
-    fn answers(&self, now: Moment, progress: Progress) -> bool {
-        progress.answered.is_some_and(|answered| now.since(answered) < self.options.lease_millis())
+    fn is_responsive(&self, now: Moment, progress: Progress) -> bool {
+        progress.acked_heartbeat.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
     }
 
     /// Whether a member that answers this leader lacks something below `end`. One that has only begun to copy elects nobody when the leader is gone.
     #[must_use]
-    pub fn is_anybody_behind(&self, now: Moment, end: PhysicalOffset) -> bool {
-        self.progress().any(|(_, progress)| progress.matched < end && self.answers(now, progress))
+    pub fn has_lagging_follower(&self, now: Moment, end: PhysicalOffset) -> bool {
+        self.progress().any(|(_, progress)| progress.matched < end && self.is_responsive(now, progress))
     }
 
     /// [`super::Event::Transfer`].
     pub(super) fn begin_transfer(&mut self, now: Moment, to: MemberId) {
-        if self.may_transfer(now, to).is_ok() {
-            self.transfer(now, to);
+        if self.check_transfer(now, to).is_ok() {
+            self.set_transfer(now, to);
         }
     }
 
-    fn transfer(&mut self, now: Moment, to: MemberId) {
-        let until = now.plus(self.options.transfer_millis);
-        if let State::Leader(leading) = &mut self.state {
-            leading.transfer = Some(Transfer { to, until, told: false });
+    fn set_transfer(&mut self, now: Moment, to: MemberId) {
+        let deadline = now.plus(self.options.transfer_millis);
+        if let State::Leader(leader_state) = &mut self.state {
+            leader_state.transfer = Some(Transfer { to, deadline, is_take_over_sent: false });
         }
     }
 
     /// A successor that has everything is told to stand. A leader that is no voter any more looks for one.
-    pub(super) fn settle_transfer(&mut self, now: Moment, log: LogEnd) {
-        let State::Leader(leading) = &self.state else { return };
-        if leading.transfer.is_none() && !self.is_voter() && self.is_installed(leading) {
-            match self.most_advanced() {
-                Some(to) => self.transfer(now, to),
-                None => return self.stop_leading(now),
+    pub(super) fn advance_transfer(&mut self, now: Moment, log: LogEnd) {
+        let State::Leader(leader_state) = &self.state else { return };
+        if leader_state.transfer.is_none() && !self.is_voter() && self.is_membership_installed(leader_state) {
+            match self.most_advanced_voter() {
+                Some(to) => self.set_transfer(now, to),
+                None => return self.step_down(now),
             }
         }
-        let State::Leader(leading) = &mut self.state else { return };
-        let Some(transfer) = &mut leading.transfer else { return };
-        let matched = leading.progress.get(&transfer.to).map(|progress| progress.matched);
-        if !transfer.told && matched.is_some_and(|matched| matched >= log.end) {
-            transfer.told = true;
-            self.repeat_take_over();
+        let State::Leader(leader_state) = &mut self.state else { return };
+        let Some(transfer) = &mut leader_state.transfer else { return };
+        let matched = leader_state.progress.get(&transfer.to).map(|progress| progress.matched);
+        if !transfer.is_take_over_sent && matched.is_some_and(|matched| matched >= log.end) {
+            transfer.is_take_over_sent = true;
+            self.send_take_over();
         }
     }
 
     /// The time limit: a successor that did not catch up is given up. One that was told to stand may win yet, so this leader takes no
     /// more writes and follows whoever is elected.
-    pub(super) fn keep_transferring(&mut self, now: Moment) {
+    pub(super) fn tick_transfer(&mut self, now: Moment) {
         let is_voter = self.is_voter();
-        let State::Leader(leading) = &mut self.state else { return };
-        let Some(transfer) = leading.transfer.filter(|transfer| transfer.until <= now) else { return };
-        if transfer.told || !is_voter {
-            return self.stop_leading(now);
+        let State::Leader(leader_state) = &mut self.state else { return };
+        let Some(transfer) = leader_state.transfer.filter(|transfer| transfer.deadline <= now) else { return };
+        if transfer.is_take_over_sent || !is_voter {
+            return self.step_down(now);
         }
-        leading.transfer = None;
+        leader_state.transfer = None;
     }
 
     /// A lost word costs a heartbeat.
-    pub(super) fn repeat_take_over(&mut self) {
-        let State::Leader(leading) = &self.state else { return };
-        if let Some(Transfer { to, told: true, .. }) = leading.transfer {
-            self.say(to, Message::TakeOver { term: self.hard.term });
+    pub(super) fn send_take_over(&mut self) {
+        let State::Leader(leader_state) = &self.state else { return };
+        if let Some(Transfer { to, is_take_over_sent: true, .. }) = leader_state.transfer {
+            self.send(to, Message::TakeOver { term: self.hard_state.term });
         }
     }
 
     /// Without waiting for anything: the disk is broken.
-    pub(super) fn hand_over_at_once(&mut self) {
+    pub(super) fn transfer_immediately(&mut self) {
         if matches!(self.state, State::Leader(_))
-            && let Some(to) = self.most_advanced()
+            && let Some(to) = self.most_advanced_voter()
         {
-            self.say(to, Message::TakeOver { term: self.hard.term });
+            self.send(to, Message::TakeOver { term: self.hard_state.term });
         }
     }
 
     /// The other voter that has most.
-    fn most_advanced(&self) -> Option<MemberId> {
-        let State::Leader(leading) = &self.state else { return None };
+    fn most_advanced_voter(&self) -> Option<MemberId> {
+        let State::Leader(leader_state) = &self.state else { return None };
         let voters = &self.saved.membership.voters;
-        let others = leading.progress.iter().filter(|(member, _)| **member != self.me && voters.contains(member));
-        others.max_by_key(|(_, progress)| (progress.matched, progress.answered)).map(|(member, _)| *member)
+        let others = leader_state.progress.iter().filter(|(member, _)| **member != self.me && voters.contains(member));
+        others.max_by_key(|(_, progress)| (progress.matched, progress.acked_heartbeat)).map(|(member, _)| *member)
     }
 }

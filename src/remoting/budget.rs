@@ -12,13 +12,13 @@ use super::ConnectionId;
 pub(super) struct Budget {
     used: AtomicUsize,
     limit: usize,
-    somebody_waits: AtomicBool,
+    has_waiters: AtomicBool,
     /// Those who wait are woken when so many bytes have come back, or all.
     wake_after: usize,
     /// Bytes that have come back since.
     returned: AtomicUsize,
     /// At most one waker per connection, so bounded by the number of connections.
-    waiting: Mutex<HashMap<ConnectionId, Waker>>,
+    waiters: Mutex<HashMap<ConnectionId, Waker>>,
 }
 
 impl Budget {
@@ -26,39 +26,39 @@ impl Budget {
         Budget {
             used: AtomicUsize::new(0),
             limit,
-            somebody_waits: AtomicBool::new(false),
+            has_waiters: AtomicBool::new(false),
             wake_after: 0,
             returned: AtomicUsize::new(0),
-            waiting: Mutex::default(),
+            waiters: Mutex::default(),
         }
     }
 
-    /// For bytes that always come back soon, and to many who wait: they are not all woken for each piece. [`Budget::wake_waiting`] is to be called
+    /// For bytes that always come back soon, and to many who wait: they are not all woken for each piece. [`Budget::wake_waiters`] is to be called
     /// now and then, for who needs less than a step.
-    pub(super) fn in_steps(limit: usize) -> Budget {
+    pub(super) fn with_batched_wakeups(limit: usize) -> Budget {
         Budget { wake_after: limit / 256, ..Budget::new(limit) }
     }
 
     /// Takes `bytes` that are already there; may pass the limit.
-    pub(super) fn take(&self, bytes: usize) {
+    pub(super) fn acquire(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::SeqCst);
     }
 
     /// Takes `bytes` if they fit.
-    pub(super) fn try_take(&self, bytes: usize) -> bool {
-        let taken = self.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
+    pub(super) fn try_acquire(&self, bytes: usize) -> bool {
+        let acquired = self.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
             used.checked_add(bytes).filter(|sum| *sum <= self.limit)
         });
-        taken.is_ok()
+        acquired.is_ok()
     }
 
-    pub(super) fn give_back(&self, bytes: usize) {
+    pub(super) fn release(&self, bytes: usize) {
         let before = self.used.fetch_sub(bytes, Ordering::SeqCst);
         assert!(before >= bytes, "{bytes} bytes come back, {before} were taken");
-        if self.somebody_waits.load(Ordering::SeqCst) && before - bytes < self.limit {
+        if self.has_waiters.load(Ordering::SeqCst) && before - bytes < self.limit {
             let returned = self.returned.fetch_add(bytes, Ordering::SeqCst) + bytes;
             if returned >= self.wake_after || before == bytes {
-                self.wake_waiting();
+                self.wake_waiters();
             }
         }
     }
@@ -67,86 +67,86 @@ impl Budget {
         self.used.load(Ordering::SeqCst)
     }
 
-    pub(super) fn left(&self) -> usize {
+    pub(super) fn available(&self) -> usize {
         self.limit.saturating_sub(self.used())
     }
 
-    pub(super) fn is_spent(&self) -> bool {
-        self.left() == 0
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.available() == 0
     }
 
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn is_over_half_used(&self) -> bool {
         self.used() > self.limit / 2
     }
 
     /// Wakes the connection when bytes come back. The caller tries again after this call, so that bytes which came back
     /// in between are not missed.
-    pub(super) fn wait(&self, connection: ConnectionId, waker: &Waker) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
-        self.somebody_waits.store(true, Ordering::SeqCst);
+    pub(super) fn register_waiter(&self, connection: ConnectionId, waker: &Waker) {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
+        self.has_waiters.store(true, Ordering::SeqCst);
     }
 
     /// A closed connection waits for nothing.
-    pub(super) fn forget(&self, connection: ConnectionId) {
-        if self.somebody_waits.load(Ordering::SeqCst) {
-            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&connection);
+    pub(super) fn remove_waiter(&self, connection: ConnectionId) {
+        if self.has_waiters.load(Ordering::SeqCst) {
+            self.waiters.lock().unwrap_or_else(PoisonError::into_inner).remove(&connection);
         }
     }
 
     /// What is left for others when somebody takes `bytes` more; none when they do not fit.
-    fn left_after(&self, bytes: usize) -> Option<usize> {
-        self.left().checked_sub(bytes)
+    fn available_after(&self, bytes: usize) -> Option<usize> {
+        self.available().checked_sub(bytes)
     }
 
     /// Everybody who waits looks again.
-    pub(super) fn wake_waiting(&self) {
-        if self.somebody_waits.load(Ordering::SeqCst) {
+    pub(super) fn wake_waiters(&self) {
+        if self.has_waiters.load(Ordering::SeqCst) {
             self.returned.store(0, Ordering::SeqCst);
             self.wake_all();
         }
     }
 
     fn wake_all(&self) {
-        let waiting = {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            self.somebody_waits.store(false, Ordering::SeqCst);
-            std::mem::take(&mut *waiting)
+        let waiters = {
+            let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
+            self.has_waiters.store(false, Ordering::SeqCst);
+            std::mem::take(&mut *waiters)
         };
-        for waker in waiting.into_values() {
+        for waker in waiters.into_values() {
             waker.wake();
         }
     }
 }
 
 /// How many times what it leaves to others a port may have.
-const GREED: usize = 7;
+const PORT_SHARE_RATIO: usize = 7;
 
 /// What the connections of one port take from a budget, so that they leave something to those of others.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Portion<'b> {
+pub(super) struct PortBudget<'b> {
     pub(super) budget: &'b Budget,
-    pub(super) port: &'b AtomicUsize,
+    pub(super) port_used: &'b AtomicUsize,
 }
 
-impl Portion<'_> {
-    pub(super) fn take(self, bytes: usize) {
-        self.port.fetch_add(bytes, Ordering::SeqCst);
-        self.budget.take(bytes);
+impl PortBudget<'_> {
+    pub(super) fn acquire(self, bytes: usize) {
+        self.port_used.fetch_add(bytes, Ordering::SeqCst);
+        self.budget.acquire(bytes);
     }
 
-    pub(super) fn try_take(self, bytes: usize) -> bool {
-        let own = self.port.fetch_add(bytes, Ordering::SeqCst);
-        let leaves = |left: usize| own == 0 || own + bytes <= left.saturating_mul(GREED);
-        let taken = self.budget.left_after(bytes).is_some_and(leaves) && self.budget.try_take(bytes);
-        if !taken {
-            self.port.fetch_sub(bytes, Ordering::SeqCst);
+    pub(super) fn try_acquire(self, bytes: usize) -> bool {
+        let own = self.port_used.fetch_add(bytes, Ordering::SeqCst);
+        let leaves_enough = |available: usize| own == 0 || own + bytes <= available.saturating_mul(PORT_SHARE_RATIO);
+        let acquired = self.budget.available_after(bytes).is_some_and(leaves_enough) && self.budget.try_acquire(bytes);
+        if !acquired {
+            self.port_used.fetch_sub(bytes, Ordering::SeqCst);
         }
-        taken
+        acquired
     }
 
-    pub(super) fn give_back(self, bytes: usize) {
-        self.port.fetch_sub(bytes, Ordering::SeqCst);
-        self.budget.give_back(bytes);
+    pub(super) fn release(self, bytes: usize) {
+        self.port_used.fetch_sub(bytes, Ordering::SeqCst);
+        self.budget.release(bytes);
     }
 }
 
@@ -155,18 +155,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_leaves_something_to_others() {
+    fn one_port_cannot_exhaust_the_budget() {
         let (budget, ports) = (Budget::new(128), [AtomicUsize::new(0), AtomicUsize::new(0), AtomicUsize::new(0)]);
-        let take = |port: &AtomicUsize, bytes| {
-            let portion = Portion { budget: &budget, port };
-            std::iter::repeat_with(|| portion.try_take(bytes)).take_while(|taken| *taken).count()
+        let acquire = |port: &AtomicUsize, bytes| {
+            let port_budget = PortBudget { budget: &budget, port_used: port };
+            std::iter::repeat_with(|| port_budget.try_acquire(bytes)).take_while(|acquired| *acquired).count()
         };
         // All that fits, but for an eighth; then the same of that.
-        assert_eq!(ports.each_ref().map(|port| take(port, 2)), [56, 7, 1]);
+        assert_eq!(ports.each_ref().map(|port| acquire(port, 2)), [56, 7, 1]);
         assert_eq!(budget.used(), 128);
-        let first = Portion { budget: &budget, port: &ports[0] };
-        first.give_back(112);
-        assert!(!first.try_take(113));
-        assert!(first.try_take(112), "one that has nothing may have all there is");
+        let first = PortBudget { budget: &budget, port_used: &ports[0] };
+        first.release(112);
+        assert!(!first.try_acquire(113));
+        assert!(first.try_acquire(112), "one that has nothing may have all there is");
     }
 }

@@ -9,19 +9,19 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 
 use super::driver::Driver;
-use super::local::{self, Side};
+use super::local::{self, Endpoint};
 use super::open_set::OpenSet;
 use super::request::{Request, Service};
 use super::transport::Transport;
 use super::{CallError, Connection, Counters};
-use crate::env::{Clock, Place, Stream, TaskKind, Tasks};
+use crate::env::{Clock, Permit, Stream, TaskKind, Tasks};
 use crate::protocol::command::Command;
 
 /// Java: `connectTimeoutMillis` 3000.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// No new attempt for this long after a failed one; doubles up to the second value.
-const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Addresses that are remembered. They come from configuration and routes, so this is never reached by accident.
 const PEERS_MAX: usize = 4096;
@@ -48,11 +48,11 @@ struct Shared {
 struct Peer {
     connection: Mutex<Option<Connection>>,
     /// Held while connecting, so that one attempt serves all who wait for it.
-    attempt: tokio::sync::Mutex<Attempt>,
+    backoff: tokio::sync::Mutex<ConnectBackoff>,
 }
 
 #[derive(Default)]
-struct Attempt {
+struct ConnectBackoff {
     failures: u32,
     /// Monotonic time before which no attempt is made.
     not_before: Duration,
@@ -107,17 +107,17 @@ impl Client {
     /// # Errors
     /// See [`CallError`].
     pub async fn call(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
-        let (connection, left) = match self.connected(address) {
+        let (connection, remaining) = match self.connected(address) {
             Some(connection) => (connection, timeout),
             None => {
-                let began = self.shared.clock.monotonic();
+                let started = self.shared.clock.monotonic();
                 // Rare, and would make the future of every call large.
                 let connection = Box::pin(self.connect_within(address, timeout)).await?;
-                (connection, timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(began)))
+                (connection, timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(started)))
             }
         };
-        let answer = connection.begin_call(command, left)?;
-        answer.await
+        let response = connection.begin_call(command, remaining)?;
+        response.await
     }
 
     /// Sends a request that wants no answer; connects first if it must.
@@ -148,7 +148,7 @@ impl Client {
         service: &Arc<dyn Service>,
     ) -> Result<Connection, CallError> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, Some(from), service)).await;
-        opened.unwrap_or_else(|late| Err(late.into())).map_err(|error| refused(address, error.to_string()))
+        opened.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| connect_error(address, error.to_string()))
     }
 
     /// Closes the connection to `address`, if there is one; the next call makes a new one.
@@ -172,20 +172,20 @@ impl Client {
     async fn connect_within(&self, address: &str, timeout: Duration) -> Result<Connection, CallError> {
         match tokio::time::timeout(timeout, self.connect_shared(address)).await {
             Ok(connected) => connected,
-            Err(_) => Err(refused(address, format!("no connection within {timeout:?}"))),
+            Err(_) => Err(connect_error(address, format!("no connection within {timeout:?}"))),
         }
     }
 
     async fn connect_shared(&self, address: &str) -> Result<Connection, CallError> {
         let peer = self.peer(address)?;
-        let mut attempt = peer.attempt.lock().await;
+        let mut backoff = peer.backoff.lock().await;
         if let Some(connection) = peer.connected() {
             return Ok(connection);
         }
         let now = self.shared.clock.monotonic();
-        if now < attempt.not_before {
-            let wait = attempt.not_before - now;
-            return Err(refused(address, format!("{}; next attempt in {wait:?}", attempt.last_error)));
+        if now < backoff.not_before {
+            let wait = backoff.not_before - now;
+            return Err(connect_error(address, format!("{}; next attempt in {wait:?}", backoff.last_error)));
         }
         let opened = match tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, None, &self.shared.service)).await {
             Ok(opened) => opened,
@@ -193,13 +193,13 @@ impl Client {
         };
         match opened {
             Ok(connection) => {
-                *attempt = Attempt::default();
+                *backoff = ConnectBackoff::default();
                 *peer.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
                 Ok(connection)
             }
             Err(error) => {
-                attempt.failed(self.shared.clock.monotonic(), &error);
-                Err(refused(address, error.to_string()))
+                backoff.record_failure(self.shared.clock.monotonic(), &error);
+                Err(connect_error(address, error.to_string()))
             }
         }
     }
@@ -209,7 +209,7 @@ impl Client {
         if !peers.contains_key(address) && peers.len() >= PEERS_MAX {
             peers.retain(|_, peer| peer.connected().is_some());
             if peers.len() >= PEERS_MAX {
-                return Err(refused(address, format!("already connected to {PEERS_MAX} addresses")));
+                return Err(connect_error(address, format!("already connected to {PEERS_MAX} addresses")));
             }
         }
         Ok(Arc::clone(peers.entry(address.to_owned()).or_default()))
@@ -222,7 +222,7 @@ impl Client {
         from: Option<SocketAddr>,
         service: &Arc<dyn Service>,
     ) -> io::Result<Connection> {
-        let mut failed = io::Error::other("the name has no address");
+        let mut last_error = io::Error::other("the name has no address");
         for address in lookup_host(address).await? {
             // It has the address that a socket would have, and the port of none.
             let from = from.unwrap_or(SocketAddr::new(address.ip(), 0));
@@ -231,10 +231,10 @@ impl Client {
             }
             match Stream::connect(address).await {
                 Ok(stream) => return self.start(stream, Arc::clone(service)),
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 
     /// Opens a connection to a port of this process without a socket; none when `to` is no such port. All else is as with a socket: requests that come
@@ -250,24 +250,24 @@ impl Client {
         service: &Arc<dyn Service>,
     ) -> Option<io::Result<Connection>> {
         let shared = &self.shared;
-        shared.transport.own_ports.reach(to, |port| {
-            let place = self.place()?;
+        shared.transport.local_ports.with_port(to, |port| {
+            let permit = self.acquire_permit()?;
             let connection = Connection::new(to, from, &shared.transport, &shared.counters);
-            Ok(local::connect(Side::new(connection, service, &shared.open), port, place))
+            Ok(local::connect(Endpoint::new(connection, service, &shared.open), port, permit))
         })
     }
 
-    fn place(&self) -> io::Result<Place> {
+    fn acquire_permit(&self) -> io::Result<Permit> {
         if self.shared.tasks.is_cancelled() {
             return Err(io::Error::other("this client has stopped"));
         }
-        let place = self.shared.transport.places().take();
-        place.ok_or_else(|| io::Error::other("too many connections are open in this process"))
+        let permit = self.shared.transport.connection_limit().try_acquire();
+        permit.ok_or_else(|| io::Error::other("too many connections are open in this process"))
     }
 
     fn start(&self, stream: Stream, service: Arc<dyn Service>) -> io::Result<Connection> {
-        let (shared, place) = (&self.shared, self.place()?);
-        let driver = Driver::new(stream, service, &shared.open, &shared.counters, (&shared.transport, place))?;
+        let (shared, permit) = (&self.shared, self.acquire_permit()?);
+        let driver = Driver::new(stream, service, &shared.open, &shared.counters, (&shared.transport, permit))?;
         let connection = driver.connection().clone();
         drop(shared.tasks.spawn(TaskKind::Connection, &shared.owner, driver.run()));
         Ok(connection)
@@ -281,12 +281,12 @@ impl Peer {
     }
 }
 
-impl Attempt {
-    fn failed(&mut self, now: Duration, error: &io::Error) {
-        let (first, longest) = BACK_OFF;
-        let pause = first.saturating_mul(1 << self.failures.min(16)).min(longest);
+impl ConnectBackoff {
+    fn record_failure(&mut self, now: Duration, error: &io::Error) {
+        let (first, longest) = BACKOFF_RANGE;
+        let delay = first.saturating_mul(1 << self.failures.min(16)).min(longest);
         self.failures += 1;
-        self.not_before = now + pause;
+        self.not_before = now + delay;
         self.last_error = error.to_string();
     }
 }
@@ -304,6 +304,6 @@ async fn sweep(open: Arc<OpenSet>, transport: Arc<Transport>, tasks: Tasks) {
     open.drain(transport.limits().drain).await;
 }
 
-fn refused(address: &str, reason: String) -> CallError {
+fn connect_error(address: &str, reason: String) -> CallError {
     CallError::Connect { address: address.to_owned(), reason }
 }

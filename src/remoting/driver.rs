@@ -15,46 +15,46 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use super::connection::{Park, Turn};
+use super::connection::{ParkRequest, OutboxWork};
 use super::counters::add;
-use super::inbound::{Garbage, Inbound, Next, Read};
-use super::open_set::{Member, OpenSet};
-use super::outbound::{Outbound, Wire};
+use super::inbound::{DecodeError, Inbound, Decoded, ReadOutcome};
+use super::open_set::{OpenSetGuard, OpenSet};
+use super::outbound::{Outbound, BufferedSocket};
 use super::request::{ReplySlot, Request, Service};
 use super::transport::Transport;
 use super::{CloseReason, Connection, Counters};
-use crate::env::{Place, Stream};
+use crate::env::{Permit, Stream};
 use crate::protocol::command::Command;
 use crate::protocol::frame::FrameError;
 
 /// Frames handed out before answers that are ready are written: a peer that asks for much and reads nothing is noticed
 /// after this many answers, not after all it asked for.
-const HAND_OUT_MAX: u32 = 64;
+const DISPATCH_BATCH_MAX: u32 = 64;
 
 /// A connection's task. However it ends, dropping it tells everybody who waits.
 pub(super) struct Driver {
     /// It is in the outbox while this task sleeps.
-    wire: Option<Box<Wire>>,
+    socket: Option<Box<BufferedSocket>>,
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
     /// Weight written since the last turn.
     written: usize,
     reason: CloseReason,
-    _member: Member,
-    _place: Place,
+    _registration: OpenSetGuard,
+    _permit: Permit,
 }
 
 /// Where reading stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reading {
+enum ReadState {
     Progress,
     /// The socket has nothing; it wakes the task.
     Empty,
     /// Too many requests in flight; the outbox wakes the task.
-    Full,
+    InflightLimit,
     /// Somebody else wakes the task: the socket when it takes bytes again, or the budget.
-    Held,
+    Paused,
 }
 
 impl Driver {
@@ -63,15 +63,15 @@ impl Driver {
         service: Arc<dyn Service>,
         set: &Arc<OpenSet>,
         counters: &Arc<Counters>,
-        (transport, place): (&Arc<Transport>, Place),
+        (transport, permit): (&Arc<Transport>, Permit),
     ) -> io::Result<Driver> {
         let connection = Connection::new(stream.remote(), stream.local()?, transport, counters);
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Ok(Driver {
-            _member: Member::new(set, &connection),
-            _place: place,
-            wire: Some(Box::new(Wire { stream, outbound: Outbound::default() })),
+            _registration: OpenSetGuard::new(set, &connection),
+            _permit: permit,
+            socket: Some(Box::new(BufferedSocket { stream, outbound: Outbound::default() })),
             connection,
             service,
             inbound: Inbound::default(),
@@ -92,15 +92,15 @@ impl Driver {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         loop {
-            let mut turn = self.connection.turn(std::mem::take(&mut self.written), &mut self.wire);
-            for read in turn.reads.drain(..) {
+            let mut work = self.connection.take_work(std::mem::take(&mut self.written), &mut self.socket);
+            for grant in work.granted_reads.drain(..) {
                 // Its task ends with the process only.
-                let _gone = read.send(());
+                let _gone = grant.send(());
             }
-            if let Some(reason) = turn.closing.or(turn.drained.then_some(CloseReason::Stopped)) {
+            if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {
                 return Poll::Ready(reason);
             }
-            match self.step(context, turn) {
+            match self.step(context, work) {
                 Ok(true) => {}
                 Ok(false) => return Poll::Pending,
                 Err(reason) => return Poll::Ready(reason),
@@ -109,32 +109,32 @@ impl Driver {
     }
 
     /// One turn; `false` when there is nothing to do but wait.
-    fn step(&mut self, context: &mut Context<'_>, turn: Turn) -> Result<bool, CloseReason> {
-        let Turn { commands, queued_bytes, draining, .. } = turn;
-        at_hand(&mut self.wire)?.outbound.append(commands, self.connection.counters());
+    fn step(&mut self, context: &mut Context<'_>, work: OutboxWork) -> Result<bool, CloseReason> {
+        let OutboxWork { commands, queued_bytes, draining, .. } = work;
+        owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
         let blocked = self.write(context)?;
-        let pause = self.connection.transport().limits().outbox_pause_bytes;
-        let reading = if draining || (blocked && queued_bytes > pause) { Reading::Held } else { self.read(context)? };
-        if reading == Reading::Progress {
+        let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
+        let read_state = if draining || (blocked && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
+        if read_state == ReadState::Progress {
             return Ok(true);
         }
-        let park = Park {
-            for_commands: !blocked,
-            for_room: reading == Reading::Full,
+        let park = ParkRequest {
+            wake_on_commands: !blocked,
+            wake_on_capacity: read_state == ReadState::InflightLimit,
             draining,
             written: std::mem::take(&mut self.written),
         };
-        Ok(!self.connection.park(context.waker(), park, &mut self.wire))
+        Ok(!self.connection.park(context.waker(), park, &mut self.socket))
     }
 
     /// Returns whether the socket is full.
     fn write(&mut self, context: &mut Context<'_>) -> Result<bool, CloseReason> {
-        let Wire { stream, outbound } = at_hand(&mut self.wire)?;
+        let BufferedSocket { stream, outbound } = owned_socket(&mut self.socket)?;
         if outbound.is_empty() {
             return Ok(false);
         }
         let flushed = outbound.poll_flush(context, stream, &self.connection);
-        self.connection.signs().blocked.store(flushed.is_pending(), Ordering::Relaxed);
+        self.connection.activity().blocked.store(flushed.is_pending(), Ordering::Relaxed);
         match flushed {
             Poll::Ready(Ok(written)) => {
                 self.written += written;
@@ -146,77 +146,77 @@ impl Driver {
     }
 
     /// Hands out what is there; reads when that is less than a frame.
-    fn read(&mut self, context: &mut Context<'_>) -> Result<Reading, CloseReason> {
+    fn read(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
         if !self.inbound.is_empty() {
-            let reading = self.hand_out(context)?;
-            if reading != Reading::Empty {
-                return Ok(reading);
+            let read_state = self.dispatch_frames(context)?;
+            if read_state != ReadState::Empty {
+                return Ok(read_state);
             }
         }
         let transport = Arc::clone(self.connection.transport());
-        let stream = &mut at_hand(&mut self.wire)?.stream;
-        let mut read = self.inbound.poll_read(context, stream, self.connection.partial());
-        if let Poll::Ready(Ok(Read::NoMemory)) = read {
-            transport.partial.wait(self.connection.id(), context.waker());
+        let stream = &mut owned_socket(&mut self.socket)?.stream;
+        let mut read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
+        if let Poll::Ready(Ok(ReadOutcome::NoMemory)) = read {
+            transport.partial.register_waiter(self.connection.id(), context.waker());
             // Bytes may have come back just before the waker was left.
-            read = self.inbound.poll_read(context, stream, self.connection.partial());
+            read = self.inbound.poll_read(context, stream, self.connection.partial_budget());
         }
         match read {
-            Poll::Pending => Ok(Reading::Empty),
+            Poll::Pending => Ok(ReadState::Empty),
             Poll::Ready(Err(error)) => Err(self.io_error("read", &error)),
-            Poll::Ready(Ok(Read::End)) => Err(CloseReason::Peer),
-            Poll::Ready(Ok(Read::NoMemory)) => {
+            Poll::Ready(Ok(ReadOutcome::Eof)) => Err(CloseReason::Peer),
+            Poll::Ready(Ok(ReadOutcome::NoMemory)) => {
                 // While it waits for memory the peer is not the slow one.
-                self.connection.signs().in_frame.store(false, Ordering::Relaxed);
-                Ok(Reading::Held)
+                self.connection.activity().in_frame.store(false, Ordering::Relaxed);
+                Ok(ReadState::Paused)
             }
-            Poll::Ready(Ok(Read::Bytes(bytes))) => {
+            Poll::Ready(Ok(ReadOutcome::Bytes(bytes))) => {
                 let counters = self.connection.counters();
                 add(&counters.reads, 1);
                 add(&counters.bytes_in, bytes);
-                self.connection.signs().progress.fetch_add(1, Ordering::Relaxed);
-                self.hand_out(context)?;
-                Ok(Reading::Progress)
+                self.connection.activity().progress.fetch_add(1, Ordering::Relaxed);
+                self.dispatch_frames(context)?;
+                Ok(ReadState::Progress)
             }
         }
     }
 
     /// Gives complete frames to the service while there is room. `Empty`: less than a frame is left.
-    fn hand_out(&mut self, context: &mut Context<'_>) -> Result<Reading, CloseReason> {
-        let mut handed_out = 0;
-        let reading = loop {
-            if handed_out == HAND_OUT_MAX {
-                break Reading::Progress;
+    fn dispatch_frames(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
+        let mut dispatched = 0;
+        let read_state = loop {
+            if dispatched == DISPATCH_BATCH_MAX {
+                break ReadState::Progress;
             }
-            if !self.connection.has_room() {
-                break Reading::Full;
+            if !self.connection.has_request_capacity() {
+                break ReadState::InflightLimit;
             }
             let requests = &self.connection.transport().requests;
-            if requests.is_spent() {
-                requests.wait(self.connection.id(), context.waker());
+            if requests.is_exhausted() {
+                requests.register_waiter(self.connection.id(), context.waker());
                 // Bytes may have come back just before the waker was left.
-                if requests.is_spent() {
-                    break Reading::Held;
+                if requests.is_exhausted() {
+                    break ReadState::Paused;
                 }
             }
             match self.inbound.next(self.connection.transport().limits().proxy_protocol) {
-                Ok(Next::Frame { command, length }) => {
-                    handed_out += 1;
+                Ok(Decoded::Frame { command, length }) => {
+                    dispatched += 1;
                     add(&self.connection.counters().frames_in, 1);
-                    self.connection.signs().frames.fetch_add(1, Ordering::Relaxed);
+                    self.connection.activity().frames.fetch_add(1, Ordering::Relaxed);
                     deliver(&self.connection, &*self.service, command, length);
                 }
-                Ok(Next::Source(source)) => self.connection.set_proxied(source),
-                Ok(Next::Incomplete) => break Reading::Empty,
-                Err(garbage) => return Err(self.garbage(&garbage)),
+                Ok(Decoded::ProxySource(source)) => self.connection.set_proxied(source),
+                Ok(Decoded::Incomplete) => break ReadState::Empty,
+                Err(error) => return Err(self.on_decode_error(&error)),
             }
         };
-        self.inbound.settle(handed_out > 0, self.connection.partial());
+        self.inbound.compact_and_account(dispatched > 0, self.connection.partial_budget());
         self.connection
-            .signs()
+            .activity()
             .in_frame
-            .store(reading == Reading::Empty && !self.inbound.is_empty(), Ordering::Relaxed);
-        Ok(if handed_out > 0 && reading != Reading::Empty { Reading::Progress } else { reading })
+            .store(read_state == ReadState::Empty && !self.inbound.is_empty(), Ordering::Relaxed);
+        Ok(if dispatched > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
     }
 
     fn io_error(&self, operation: &'static str, error: &io::Error) -> CloseReason {
@@ -225,13 +225,13 @@ impl Driver {
     }
 
     /// One line that says what it probably was and what to do.
-    fn garbage(&self, garbage: &Garbage) -> CloseReason {
-        if self.connection.transport().complaints.allowed() {
+    fn on_decode_error(&self, error: &DecodeError) -> CloseReason {
+        if self.connection.transport().log_limiter.allow() {
             tracing::warn!(
                 remote = %self.connection.remote(),
                 local = %self.connection.local(),
-                what = %garbage,
-                hint = hint(garbage),
+                what = %error,
+                hint = hint(error),
                 "closing connection, the bytes are not RocketMQ remoting"
             );
         }
@@ -240,23 +240,23 @@ impl Driver {
 }
 
 /// The socket of a task that is awake.
-fn at_hand(wire: &mut Option<Box<Wire>>) -> Result<&mut Wire, CloseReason> {
-    wire.as_deref_mut().ok_or(CloseReason::Panicked)
+fn owned_socket(socket: &mut Option<Box<BufferedSocket>>) -> Result<&mut BufferedSocket, CloseReason> {
+    socket.as_deref_mut().ok_or(CloseReason::Panicked)
 }
 
-fn hint(garbage: &Garbage) -> &'static str {
-    match garbage {
-        Garbage::Frame(FrameError::Tls) => {
+fn hint(error: &DecodeError) -> &'static str {
+    match error {
+        DecodeError::Frame(FrameError::Tls) => {
             "a client with TLS switched on (tls.enable=true); switch it off, this port is plaintext. A gRPC client needs the port of [proxy]"
         }
-        Garbage::Frame(FrameError::OtherProtocol { .. }) => {
+        DecodeError::Frame(FrameError::OtherProtocol { .. }) => {
             "a gRPC client, which needs the port of [proxy]; or a browser, probe or scraper; the HTTP endpoint is [http] listen in container.toml"
         }
-        Garbage::Frame(FrameError::Length { .. }) => {
+        DecodeError::Frame(FrameError::Length { .. }) => {
             "a frame is at most 16 MiB; a bigger message must be split or compressed by its producer"
         }
-        Garbage::Frame(_) => "the peer is no RocketMQ client, or its frame was damaged on the way",
-        Garbage::ProxyHeader(_) => "check the PROXY protocol settings of the load balancer",
+        DecodeError::Frame(_) => "the peer is no RocketMQ client, or its frame was damaged on the way",
+        DecodeError::ProxyHeader(_) => "check the PROXY protocol settings of the load balancer",
     }
 }
 
@@ -264,7 +264,7 @@ fn hint(garbage: &Garbage) -> &'static str {
 pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: Command, length: usize) {
     if command.is_response() {
         let (opaque, code) = (command.opaque, command.code);
-        if !connection.answer_call(command) {
+        if !connection.complete_call(command) {
             tracing::debug!(remote = %connection.remote(), opaque, code, "answer without a call");
         }
         return;
@@ -275,10 +275,10 @@ pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: C
 }
 
 /// A connection has ended: whoever waits for it is told, its service last.
-pub(super) fn end(connection: &Connection, service: &dyn Service, reason: CloseReason) {
+pub(super) fn finish_connection(connection: &Connection, service: &dyn Service, reason: CloseReason) {
     let transport = connection.transport();
-    transport.requests.forget(connection.id());
-    transport.outbound.forget(connection.id());
+    transport.requests.remove_waiter(connection.id());
+    transport.outbound.remove_waiter(connection.id());
     let reason = connection.finish(reason);
     let counters = connection.counters();
     counters.active.fetch_sub(1, Ordering::Relaxed);
@@ -288,8 +288,8 @@ pub(super) fn end(connection: &Connection, service: &dyn Service, reason: CloseR
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.inbound.clear(self.connection.partial());
-        self.connection.transport().partial.forget(self.connection.id());
-        end(&self.connection, &*self.service, self.reason);
+        self.inbound.clear(self.connection.partial_budget());
+        self.connection.transport().partial.remove_waiter(self.connection.id());
+        finish_connection(&self.connection, &*self.service, self.reason);
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Transport;
 use super::proxy_header::{self, Detected};
-use crate::env::{Arrival, Stream, Tls};
+use crate::env::{AcceptedConnection, Stream, Tls};
 
 /// A handshake that has begun is over after so long.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -15,7 +15,7 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Looks at each connection of a port before remoting does.
 pub trait Greeter: Send + Sync {
     /// Returns the connection if frames follow on it; else it has closed it or passed it on. Dropped when the port closes.
-    fn greet(&self, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Arrival>> + Send + '_>>;
+    fn greet(&self, arrival: AcceptedConnection) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>>;
 }
 
 impl fmt::Debug for dyn Greeter {
@@ -39,7 +39,7 @@ pub async fn handshake(mut stream: Stream, tls: &Tls, transport: &Transport) -> 
         Err(error) => error,
     };
     // Probes connect and leave; that is nothing to warn of.
-    if error.kind() == io::ErrorKind::InvalidData && transport.complaints.allowed() {
+    if error.kind() == io::ErrorKind::InvalidData && transport.log_limiter.allow() {
         tracing::warn!(%remote, %error, "closing connection, its handshake failed");
     } else {
         tracing::debug!(%remote, %error, "connection ended before its handshake did");

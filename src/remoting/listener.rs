@@ -11,10 +11,10 @@ use super::counters::add;
 use super::driver::Driver;
 use super::greeting::Greeter;
 use super::open_set::OpenSet;
-use super::own_ports::Findable;
+use super::own_ports::PortRegistration;
 use super::request::Service;
 use super::transport::Transport;
-use crate::env::{self, Acceptor, Arrival, Missed, TaskKind, Tasks};
+use crate::env::{self, Acceptor, AcceptedConnection, AcceptError, TaskKind, Tasks};
 
 /// Connections the kernel keeps until they are accepted (Java: `SO_BACKLOG` 1024).
 pub const BACKLOG: i32 = 1024;
@@ -75,8 +75,8 @@ impl Listener {
             tasks: tasks.clone(),
             open: Arc::default(),
         };
-        let findable = Findable::new(&port);
-        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, findable));
+        let registration = PortRegistration::new(&port);
+        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration));
     }
 }
 
@@ -93,8 +93,8 @@ pub(super) struct Port {
 }
 
 impl Port {
-    async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, findable: Findable) {
-        let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.places());
+    async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
+        let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
         let mut sweep = OpenSet::interval(self.transport.limits());
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
@@ -106,20 +106,20 @@ impl Port {
                 arrived = acceptor.next() => match arrived {
                     Ok(arrival) => match &greeter {
                         Some(greeter) => self.greet(arrival, Arc::clone(greeter)),
-                        None => self.take(arrival),
+                        None => self.spawn_driver(arrival),
                     },
-                    Err(Missed::Refused) => add(&self.counters.refused, 1),
-                    Err(Missed::Failed) => add(&self.counters.accept_errors, 1),
+                    Err(AcceptError::Refused) => add(&self.counters.refused, 1),
+                    Err(AcceptError::Failed) => add(&self.counters.accept_errors, 1),
                 },
             }
         }
         // Closed before the drain, so that new clients go elsewhere and the port is free for its next owner.
-        drop((findable, acceptor));
+        drop((registration, acceptor));
         self.open.drain(self.transport.limits().drain).await;
     }
 
     /// In a task of its own, so that a slow peer holds up no other.
-    fn greet(&self, arrival: Arrival, greeter: Arc<dyn Greeter>) {
+    fn greet(&self, arrival: AcceptedConnection, greeter: Arc<dyn Greeter>) {
         let port = self.clone();
         self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
             let greeted = tokio::select! {
@@ -127,7 +127,7 @@ impl Port {
                 () = port.tasks.cancelled() => None,
             };
             let Some(arrival) = greeted else { return };
-            port.take(arrival);
+            port.spawn_driver(arrival);
             if port.tasks.is_cancelled() {
                 // The listener may have drained the others already.
                 port.open.drain(port.transport.limits().drain).await;
@@ -135,10 +135,10 @@ impl Port {
         });
     }
 
-    fn take(&self, Arrival { stream, place }: Arrival) {
+    fn spawn_driver(&self, AcceptedConnection { stream, permit }: AcceptedConnection) {
         let remote = stream.remote();
         let (service, transport) = (Arc::clone(&self.service), &self.transport);
-        match Driver::new(stream, service, &self.open, &self.counters, (transport, place)) {
+        match Driver::new(stream, service, &self.open, &self.counters, (transport, permit)) {
             Ok(driver) => drop(self.tasks.spawn(TaskKind::Connection, &self.owner, driver.run())),
             Err(error) => {
                 add(&self.counters.accept_errors, 1);

@@ -13,65 +13,65 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use super::counters::add;
-use super::driver::{deliver, end};
+use super::driver::{deliver, finish_connection};
 use super::listener::Port;
-use super::open_set::{Member, OpenSet};
+use super::open_set::{OpenSetGuard, OpenSet};
 use super::outgoing::Outgoing;
 use super::request::Service;
 use super::{CloseReason, Connection};
-use crate::env::{Place, TaskKind};
+use crate::env::{Permit, TaskKind};
 
 /// Commands that one end takes before the other one has its turn, as with sockets.
-const HAND_OVER_MAX: usize = 64;
+const TRANSFER_BATCH_MAX: usize = 64;
 
 /// Turns before other tasks have theirs.
-const TURNS_MAX: usize = 16;
+const ROUNDS_MAX: usize = 16;
 
 /// One end of a local connection. However its task ends, dropping it tells everybody who waits.
-pub(super) struct Side {
+pub(super) struct Endpoint {
     connection: Connection,
     service: Arc<dyn Service>,
     /// Taken out of its outbox; the other end had no room for them yet.
-    said: VecDeque<Outgoing>,
+    pending: VecDeque<Outgoing>,
     /// Weight of what the other end has taken since the last look.
-    taken: usize,
+    delivered_bytes: usize,
     /// It takes nothing more.
     draining: bool,
     /// Its service has a request in its hands, so a panic is its own.
     is_serving: bool,
-    _member: Member,
+    _registration: OpenSetGuard,
 }
 
 /// The task of a local connection.
-struct Link {
-    caller: Side,
-    port: Side,
-    _place: Place,
+struct LocalConnection {
+    caller: Endpoint,
+    port: Endpoint,
+    _permit: Permit,
 }
 
 /// Connects `caller` to a port; returns its end.
-pub(super) fn connect(caller: Side, port: &Port, place: Place) -> Connection {
+pub(super) fn connect(caller: Endpoint, port: &Port, permit: Permit) -> Connection {
     let connection = caller.connection.clone();
-    let answering = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
-    let link = Link { caller, port: Side::new(answering, &port.service, &port.open), _place: place };
+    let server_side = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
+    let link = LocalConnection { caller, port: Endpoint::new(server_side, &port.service, &port.open), _permit: permit };
     // The port waits for it when it closes, and whoever answers there pays for its time.
     drop(port.tasks.spawn(TaskKind::Connection, &port.owner, link.run()));
     connection
 }
 
-impl Link {
+impl LocalConnection {
     async fn run(mut self) {
         std::future::poll_fn(|context| self.poll(context)).await;
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Link { caller, port, .. } = self;
-        for _ in 0..TURNS_MAX {
-            if !(caller.goes_on(context) && port.goes_on(context)) {
+        let LocalConnection { caller, port, .. } = self;
+        for _ in 0..ROUNDS_MAX {
+            if !(caller.poll_outbox(context) && port.poll_outbox(context)) {
                 return Poll::Ready(());
             }
-            let (asked, answered) = (port.take_from(caller, context), caller.take_from(port, context));
-            if !asked && !answered {
+            let (to_port, to_caller) = (port.receive_from(caller, context), caller.receive_from(port, context));
+            if !to_port && !to_caller {
                 return Poll::Pending;
             }
         }
@@ -80,53 +80,53 @@ impl Link {
     }
 }
 
-impl Side {
-    pub(super) fn new(connection: Connection, service: &Arc<dyn Service>, set: &Arc<OpenSet>) -> Side {
+impl Endpoint {
+    pub(super) fn new(connection: Connection, service: &Arc<dyn Service>, set: &Arc<OpenSet>) -> Endpoint {
         let counters = connection.counters();
         add(&counters.accepted, 1);
         add(&counters.active, 1);
-        Side {
-            _member: Member::new(set, &connection),
+        Endpoint {
+            _registration: OpenSetGuard::new(set, &connection),
             service: Arc::clone(service),
             connection,
-            said: VecDeque::new(),
-            taken: 0,
+            pending: VecDeque::new(),
+            delivered_bytes: 0,
             draining: false,
             is_serving: false,
         }
     }
 
     /// Looks into its outbox; `false` when this end has closed.
-    fn goes_on(&mut self, context: &Context<'_>) -> bool {
-        let taken = std::mem::take(&mut self.taken);
-        let turn = self.connection.look(taken, self.said.is_empty(), context.waker());
-        for read in turn.reads {
+    fn poll_outbox(&mut self, context: &Context<'_>) -> bool {
+        let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
+        let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
+        for grant in work.granted_reads {
             // Its task ends with the process only.
-            let _gone = read.send(());
+            let _gone = grant.send(());
         }
-        if turn.drained {
-            self.connection.close_for(CloseReason::Stopped);
+        if work.drained {
+            self.connection.close_with_reason(CloseReason::Stopped);
         }
-        if self.said.is_empty() {
+        if self.pending.is_empty() {
             // Also when there are none: a connection that waits holds no buffer.
-            self.said = turn.commands;
+            self.pending = work.commands;
         } else {
-            self.said.extend(turn.commands);
+            self.pending.extend(work.commands);
         }
-        self.draining = turn.draining;
-        turn.closing.is_none() && !turn.drained
+        self.draining = work.draining;
+        work.closing.is_none() && !work.drained
     }
 
     /// Takes what the other end has said while there is room for it; whether that was anything.
-    fn take_from(&mut self, other: &mut Side, context: &Context<'_>) -> bool {
+    fn receive_from(&mut self, other: &mut Endpoint, context: &Context<'_>) -> bool {
         let mut count = 0;
-        while count < HAND_OVER_MAX
-            && !other.said.is_empty()
-            && self.has_room(context)
-            && let Some(command) = other.said.pop_front()
+        while count < TRANSFER_BATCH_MAX
+            && !other.pending.is_empty()
+            && self.has_capacity(context)
+            && let Some(command) = other.pending.pop_front()
         {
             let bytes = command.weight();
-            other.taken += bytes;
+            other.delivered_bytes += bytes;
             count += 1;
             self.is_serving = true;
             deliver(&self.connection, &*self.service, command.build(), bytes);
@@ -134,30 +134,30 @@ impl Side {
         }
         if count > 0 {
             for connection in [&self.connection, &other.connection] {
-                connection.signs().progress.fetch_add(1, Ordering::Relaxed);
+                connection.activity().progress.fetch_add(1, Ordering::Relaxed);
             }
         }
         count > 0
     }
 
     /// Whether it takes another command now; if not, the task is woken when it does.
-    fn has_room(&self, context: &Context<'_>) -> bool {
-        if self.draining || !self.connection.has_room() {
+    fn has_capacity(&self, context: &Context<'_>) -> bool {
+        if self.draining || !self.connection.has_request_capacity() {
             return false;
         }
         let requests = &self.connection.transport().requests;
-        if requests.is_spent() {
-            requests.wait(self.connection.id(), context.waker());
+        if requests.is_exhausted() {
+            requests.register_waiter(self.connection.id(), context.waker());
         }
         // Bytes may have come back just before the waker was left.
-        !requests.is_spent()
+        !requests.is_exhausted()
     }
 }
 
-impl Drop for Side {
+impl Drop for Endpoint {
     fn drop(&mut self) {
         // What its own end says goes before this.
         let reason = if self.is_serving { CloseReason::Panicked } else { CloseReason::Peer };
-        end(&self.connection, &*self.service, reason);
+        finish_connection(&self.connection, &*self.service, reason);
     }
 }

@@ -45,14 +45,14 @@ mod transport;
 mod weight;
 
 pub use client::Client;
-pub(crate) use connection::{Charge, ReadPermit};
+pub(crate) use connection::{OutboundCharge, ReadPermit};
 pub use connection::{Connection, ConnectionId};
 pub use counters::{CloseReason, Counters};
 pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
-pub use outgoing::Unbuilt;
-pub use request::{Gate, Left, ReplySlot, Request, Service, Ticket, Unsent};
+pub use outgoing::LazyResponse;
+pub use request::{Gate, RequestOutcome, ReplySlot, Request, Service, Ticket, UnsentResponse};
 pub use transport::Transport;
 
 use std::net::SocketAddr;

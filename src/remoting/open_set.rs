@@ -22,53 +22,53 @@ pub(super) struct OpenSet {
 #[derive(Debug)]
 struct Entry {
     connection: Connection,
-    seen: Seen,
+    history: SweepHistory,
 }
 
 /// What the last sweep saw, and for how many sweeps nothing changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct SweepHistory {
     progress: u32,
     frames: u32,
-    quiet_sweeps: u32,
-    frame_sweeps: u32,
+    idle_count: u32,
+    same_frame_count: u32,
 }
 
 /// What a sweep sees of one connection.
 #[derive(Clone, Copy, Debug)]
-struct Sight {
+struct ActivitySample {
     progress: u32,
     frames: u32,
     in_frame: bool,
     blocked: bool,
     /// Requests of the peer are not answered yet.
-    owed: bool,
+    has_requests_in_flight: bool,
 }
 
 /// The times of [`Limits`] in sweeps, and whether memory runs short.
 #[derive(Clone, Copy, Debug)]
-struct Rules {
+struct SweepRules {
     idle_sweeps: u32,
     slow_frame_sweeps: u32,
-    partial_short: bool,
-    outbound_spent: bool,
+    partial_budget_low: bool,
+    outbound_budget_exhausted: bool,
 }
 
 /// Decides on one connection after one more sweep. Pure.
-fn judge(seen: Seen, now: Sight, rules: Rules) -> (Seen, Option<CloseReason>) {
+fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
     // Who waits for an answer and takes what there is of it is quiet because this side is slow.
-    let is_quiet = now.progress == seen.progress && (now.blocked || !now.owed);
-    let quiet_sweeps = if is_quiet { seen.quiet_sweeps + 1 } else { 0 };
-    let same_frame = now.in_frame && now.frames == seen.frames;
-    let frame_sweeps = if same_frame { seen.frame_sweeps + 1 } else { 0 };
-    let after = Seen { progress: now.progress, frames: now.frames, quiet_sweeps, frame_sweeps };
-    let frame_limit = if rules.partial_short { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let blocked_limit = if rules.outbound_spent { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let reason = if now.blocked && quiet_sweeps >= blocked_limit {
+    let is_idle = sample.progress == history.progress && (sample.blocked || !sample.has_requests_in_flight);
+    let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
+    let same_frame = sample.in_frame && sample.frames == history.frames;
+    let same_frame_count = if same_frame { history.same_frame_count + 1 } else { 0 };
+    let after = SweepHistory { progress: sample.progress, frames: sample.frames, idle_count, same_frame_count };
+    let frame_limit = if rules.partial_budget_low { rules.slow_frame_sweeps } else { rules.idle_sweeps };
+    let blocked_limit = if rules.outbound_budget_exhausted { rules.slow_frame_sweeps } else { rules.idle_sweeps };
+    let reason = if sample.blocked && idle_count >= blocked_limit {
         Some(CloseReason::SlowPeer)
-    } else if quiet_sweeps >= rules.idle_sweeps {
+    } else if idle_count >= rules.idle_sweeps {
         Some(CloseReason::Idle)
-    } else if frame_sweeps >= frame_limit {
+    } else if same_frame_count >= frame_limit {
         Some(CloseReason::SlowFrame)
     } else {
         None
@@ -76,26 +76,26 @@ fn judge(seen: Seen, now: Sight, rules: Rules) -> (Seen, Option<CloseReason>) {
     (after, reason)
 }
 
-impl Rules {
-    fn new(limits: &Limits, transport: &Transport) -> Rules {
+impl SweepRules {
+    fn new(limits: &Limits, transport: &Transport) -> SweepRules {
         let interval = limits.sweep_interval();
-        Rules {
-            idle_sweeps: sweeps(limits.idle, interval),
-            slow_frame_sweeps: sweeps(limits.slow_frame, interval),
-            partial_short: transport.partial.is_short(),
-            outbound_spent: transport.outbound.is_spent(),
+        SweepRules {
+            idle_sweeps: sweep_count(limits.idle, interval),
+            slow_frame_sweeps: sweep_count(limits.slow_frame, interval),
+            partial_budget_low: transport.partial.is_over_half_used(),
+            outbound_budget_exhausted: transport.outbound.is_exhausted(),
         }
     }
 }
 
 /// Sweeps until `time` has certainly passed: one more than fit, as the first one may come right after the last byte.
-fn sweeps(time: Duration, interval: Duration) -> u32 {
+fn sweep_count(time: Duration, interval: Duration) -> u32 {
     u32::try_from(time.as_micros() / interval.as_micros().max(1)).unwrap_or(u32::MAX - 1) + 1
 }
 
 impl OpenSet {
     pub(super) fn insert(&self, connection: Connection) {
-        let entry = Entry { connection, seen: Seen::default() };
+        let entry = Entry { connection, history: SweepHistory::default() };
         self.entries.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.connection.id(), entry);
     }
 
@@ -118,30 +118,30 @@ impl OpenSet {
 
     /// One sweep over all connections.
     pub(super) fn sweep(&self, transport: &Transport) {
-        let rules = Rules::new(transport.limits(), transport);
+        let rules = SweepRules::new(transport.limits(), transport);
         let mut closing = Vec::new();
         for entry in self.entries.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
-            let signs = entry.connection.signs();
-            let sight = Sight {
-                progress: signs.progress.load(Ordering::Relaxed),
-                frames: signs.frames.load(Ordering::Relaxed),
-                in_frame: signs.in_frame.load(Ordering::Relaxed),
-                blocked: signs.blocked.load(Ordering::Relaxed),
-                owed: entry.connection.is_owed(),
+            let activity = entry.connection.activity();
+            let sample = ActivitySample {
+                progress: activity.progress.load(Ordering::Relaxed),
+                frames: activity.frames.load(Ordering::Relaxed),
+                in_frame: activity.in_frame.load(Ordering::Relaxed),
+                blocked: activity.blocked.load(Ordering::Relaxed),
+                has_requests_in_flight: entry.connection.has_requests_in_flight(),
             };
-            let (seen, reason) = judge(entry.seen, sight, rules);
-            signs.stands_still.store(sight.blocked && seen.quiet_sweeps > 0, Ordering::Relaxed);
-            entry.seen = seen;
+            let (history, reason) = evaluate(entry.history, sample, rules);
+            activity.stalled.store(sample.blocked && history.idle_count > 0, Ordering::Relaxed);
+            entry.history = history;
             closing.extend(reason.map(|reason| (entry.connection.clone(), reason)));
         }
         for (connection, reason) in closing {
-            if transport.complaints.allowed() {
+            if transport.log_limiter.allow() {
                 tracing::info!(remote = %connection.remote(), local = %connection.local(), reason = reason.label(), "closing connection");
             }
-            connection.close_for(reason);
+            connection.close_with_reason(reason);
         }
-        transport.wake_waiting();
-        let swallowed = transport.complaints.begin_interval();
+        transport.wake_waiters();
+        let swallowed = transport.log_limiter.begin_interval();
         if swallowed > 0 {
             tracing::warn!(swallowed, "more connections misbehaved than are logged");
         }
@@ -152,14 +152,14 @@ impl OpenSet {
         for connection in self.connections() {
             connection.drain();
         }
-        if tokio::time::timeout(limit, self.empty()).await.is_err() {
+        if tokio::time::timeout(limit, self.wait_until_empty()).await.is_err() {
             for connection in self.connections() {
-                connection.close_for(CloseReason::Stopped);
+                connection.close_with_reason(CloseReason::Stopped);
             }
         }
     }
 
-    async fn empty(&self) {
+    async fn wait_until_empty(&self) {
         loop {
             let emptied = self.emptied.notified();
             if self.entries.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
@@ -177,19 +177,19 @@ impl OpenSet {
 
 /// A connection's place in its set, given back when the task ends, however it ends.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct OpenSetGuard {
     set: Arc<OpenSet>,
     connection: ConnectionId,
 }
 
-impl Member {
-    pub(super) fn new(set: &Arc<OpenSet>, connection: &Connection) -> Member {
+impl OpenSetGuard {
+    pub(super) fn new(set: &Arc<OpenSet>, connection: &Connection) -> OpenSetGuard {
         set.insert(connection.clone());
-        Member { set: Arc::clone(set), connection: connection.id() }
+        OpenSetGuard { set: Arc::clone(set), connection: connection.id() }
     }
 }
 
-impl Drop for Member {
+impl Drop for OpenSetGuard {
     fn drop(&mut self) {
         self.set.remove(self.connection);
     }
@@ -199,15 +199,15 @@ impl Drop for Member {
 mod tests {
     use super::*;
 
-    const RULES: Rules = Rules { idle_sweeps: 8, slow_frame_sweeps: 2, partial_short: false, outbound_spent: false };
+    const RULES: SweepRules = SweepRules { idle_sweeps: 8, slow_frame_sweeps: 2, partial_budget_low: false, outbound_budget_exhausted: false };
 
     /// Sweeps the sights in order and returns the number of the sweep that closes, with its reason.
-    fn check(rules: Rules, sights: impl IntoIterator<Item = Sight>, expected: Option<(usize, CloseReason)>) {
-        let mut seen = Seen::default();
+    fn check(rules: SweepRules, samples: impl IntoIterator<Item = ActivitySample>, expected: Option<(usize, CloseReason)>) {
+        let mut history = SweepHistory::default();
         let mut closed = None;
-        for (number, sight) in sights.into_iter().enumerate() {
-            let (after, reason) = judge(seen, sight, rules);
-            seen = after;
+        for (number, sample) in samples.into_iter().enumerate() {
+            let (after, reason) = evaluate(history, sample, rules);
+            history = after;
             if closed.is_none() {
                 closed = reason.map(|reason| (number + 1, reason));
             }
@@ -215,36 +215,36 @@ mod tests {
         assert_eq!(closed, expected);
     }
 
-    fn sight(progress: u32, frames: u32, in_frame: bool, blocked: bool) -> Sight {
-        Sight { progress, frames, in_frame, blocked, owed: false }
+    fn sample(progress: u32, frames: u32, in_frame: bool, blocked: bool) -> ActivitySample {
+        ActivitySample { progress, frames, in_frame, blocked, has_requests_in_flight: false }
     }
 
     #[test]
-    fn quiet_connections_close_and_busy_ones_stay() {
-        check(RULES, (0..20).map(|_| sight(0, 0, false, false)), Some((8, CloseReason::Idle)));
-        check(RULES, (0..20).map(|_| sight(0, 0, false, true)), Some((8, CloseReason::SlowPeer)));
-        check(RULES, (1..40).map(|n| sight(n, n, n % 2 == 0, false)), None);
-        check(RULES, (0..40).map(|n| sight(n / 7, 0, false, false)), None);
+    fn idle_connections_close_and_busy_ones_stay_open() {
+        check(RULES, (0..20).map(|_| sample(0, 0, false, false)), Some((8, CloseReason::Idle)));
+        check(RULES, (0..20).map(|_| sample(0, 0, false, true)), Some((8, CloseReason::SlowPeer)));
+        check(RULES, (1..40).map(|n| sample(n, n, n % 2 == 0, false)), None);
+        check(RULES, (0..40).map(|n| sample(n / 7, 0, false, false)), None);
     }
 
     #[test]
-    fn who_waits_for_an_answer_stays_unless_it_does_not_read() {
-        let owed = |blocked| (0..20).map(move |_| Sight { owed: true, ..sight(0, 0, false, blocked) });
-        check(RULES, owed(false), None);
-        check(RULES, owed(true), Some((8, CloseReason::SlowPeer)));
+    fn a_peer_awaiting_a_response_stays_open_unless_it_stops_reading() {
+        let awaiting_response = |blocked| (0..20).map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, blocked) });
+        check(RULES, awaiting_response(false), None);
+        check(RULES, awaiting_response(true), Some((8, CloseReason::SlowPeer)));
     }
 
     #[test]
-    fn a_frame_that_drips_closes_after_the_idle_time_or_sooner_when_memory_is_short() {
-        let dripping = || (1..40).map(|n| sight(n, 5, true, false));
-        check(RULES, dripping(), Some((9, CloseReason::SlowFrame)));
-        check(Rules { partial_short: true, ..RULES }, dripping(), Some((3, CloseReason::SlowFrame)));
+    fn a_slow_frame_times_out_earlier_when_memory_is_low() {
+        let trickling = || (1..40).map(|n| sample(n, 5, true, false));
+        check(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
+        check(SweepRules { partial_budget_low: true, ..RULES }, trickling(), Some((3, CloseReason::SlowFrame)));
     }
 
     #[test]
-    fn a_peer_that_does_not_read_closes_sooner_when_memory_is_spent() {
-        let stuck = || (0..40).map(|_| sight(3, 3, false, true));
+    fn a_blocked_peer_times_out_earlier_when_memory_is_exhausted() {
+        let stuck = || (0..40).map(|_| sample(3, 3, false, true));
         check(RULES, stuck(), Some((9, CloseReason::SlowPeer)));
-        check(Rules { outbound_spent: true, ..RULES }, stuck(), Some((3, CloseReason::SlowPeer)));
+        check(SweepRules { outbound_budget_exhausted: true, ..RULES }, stuck(), Some((3, CloseReason::SlowPeer)));
     }
 }

@@ -22,23 +22,23 @@ const SLICES_MAX: usize = 64;
 const COPY_MAX: usize = 2048;
 
 /// The room that the answer to a send asks for; more grows the buffer.
-const HEAD_GUESS: usize = 400;
+const HEADER_BYTES_ESTIMATE: usize = 400;
 
 /// The socket with what is on its way into it. Whoever has it may write: the connection's task, or, while that sleeps, who has an answer.
 #[derive(Debug)]
-pub(super) struct Wire {
+pub(super) struct BufferedSocket {
     pub(super) stream: Stream,
     pub(super) outbound: Outbound,
 }
 
-impl Wire {
+impl BufferedSocket {
     /// Writes `commands` as far as the socket takes them now; the weight of what was written when that is all. What is left over, or fails, is for the
     /// connection's task.
     pub(super) fn write_now(&mut self, commands: VecDeque<Outgoing>, connection: &Connection) -> Option<usize> {
         self.outbound.append(commands, connection.counters());
         // The task leaves a waker of its own when it finds the socket full.
-        let mut nobody = Context::from_waker(Waker::noop());
-        match self.outbound.poll_flush(&mut nobody, &mut self.stream, connection) {
+        let mut noop_context = Context::from_waker(Waker::noop());
+        match self.outbound.poll_flush(&mut noop_context, &mut self.stream, connection) {
             Poll::Ready(written) => written.ok(),
             Poll::Pending => None,
         }
@@ -65,22 +65,22 @@ impl Outbound {
             return;
         }
         add(&counters.frames_out, commands.len());
-        let mut heads = BytesMut::with_capacity(commands.len() * HEAD_GUESS);
+        let mut headers = BytesMut::with_capacity(commands.len() * HEADER_BYTES_ESTIMATE);
         for command in commands {
             self.weight += command.weight();
             let command = command.build();
-            frame::encode_head(&command, &mut heads);
+            frame::encode_head(&command, &mut headers);
             for piece in command.body.pieces() {
                 if piece.len() <= COPY_MAX {
-                    heads.extend_from_slice(piece);
+                    headers.extend_from_slice(piece);
                 } else {
-                    self.pieces.push_back(heads.split().freeze());
+                    self.pieces.push_back(headers.split().freeze());
                     self.pieces.push_back(piece.clone());
                 }
             }
         }
-        if !heads.is_empty() {
-            self.pieces.push_back(heads.freeze());
+        if !headers.is_empty() {
+            self.pieces.push_back(headers.freeze());
         }
     }
 
@@ -98,7 +98,7 @@ impl Outbound {
             }
             add(&connection.counters().writes, 1);
             add(&connection.counters().bytes_out, written);
-            connection.signs().progress.fetch_add(1, Ordering::Relaxed);
+            connection.activity().progress.fetch_add(1, Ordering::Relaxed);
             self.advance(written);
         }
         self.pieces = VecDeque::new();

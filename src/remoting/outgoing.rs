@@ -2,12 +2,12 @@
 
 use std::fmt::Debug;
 
-use super::weight::{FIXED, fitting, weight};
+use super::weight::{BASE_WEIGHT, or_too_long_error, weight};
 use crate::protocol::codes::{language, response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
 /// A successful answer as the values that it is made of. Whoever writes it builds it, so that a task which serves many connections need not.
-pub trait Unbuilt: Debug + Send + Sync {
+pub trait LazyResponse: Debug + Send + Sync {
     /// About the bytes that the answer will hold.
     fn held_bytes(&self) -> usize;
     /// The answer, with the code of success.
@@ -16,15 +16,15 @@ pub trait Unbuilt: Debug + Send + Sync {
 
 /// What an answer repeats of its request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Echo {
+pub(super) struct EchoedFields {
     pub(super) opaque: i32,
     pub(super) serialization: Serialization,
 }
 
-impl Echo {
-    pub(super) fn answer(self, response: Command) -> Command {
-        let Echo { opaque, serialization } = self;
-        let (flag, version, language) = (FLAG_RESPONSE, version::OURS, language::RUST);
+impl EchoedFields {
+    pub(super) fn apply_to(self, response: Command) -> Command {
+        let EchoedFields { opaque, serialization } = self;
+        let (flag, version, language) = (FLAG_RESPONSE, version::CURRENT, language::RUST);
         Command { opaque, serialization, flag, version, language, ..response }
     }
 }
@@ -33,14 +33,14 @@ impl Echo {
 #[derive(Debug)]
 pub(super) enum Outgoing {
     Built(Command),
-    Unbuilt(Echo, Box<dyn Unbuilt>),
+    Lazy(EchoedFields, Box<dyn LazyResponse>),
 }
 
 impl Outgoing {
     pub(super) fn code(&self) -> i32 {
         match self {
             Outgoing::Built(command) => command.code,
-            Outgoing::Unbuilt(..) => response::SUCCESS,
+            Outgoing::Lazy(..) => response::SUCCESS,
         }
     }
 
@@ -48,22 +48,22 @@ impl Outgoing {
     pub(super) fn weight(&self) -> usize {
         match self {
             Outgoing::Built(command) => weight(command),
-            Outgoing::Unbuilt(_, answer) => FIXED + answer.held_bytes(),
+            Outgoing::Lazy(_, response) => BASE_WEIGHT + response.held_bytes(),
         }
     }
 
     /// An answer that no frame can carry becomes one that says so.
-    pub(super) fn fitting(self) -> Outgoing {
+    pub(super) fn or_too_long_error(self) -> Outgoing {
         match self {
-            Outgoing::Built(answer) => Outgoing::Built(fitting(answer)),
-            unbuilt => unbuilt,
+            Outgoing::Built(response) => Outgoing::Built(or_too_long_error(response)),
+            lazy => lazy,
         }
     }
 
     pub(super) fn build(self) -> Command {
         match self {
             Outgoing::Built(command) => command,
-            Outgoing::Unbuilt(echo, answer) => fitting(echo.answer(answer.build())),
+            Outgoing::Lazy(echo, response) => or_too_long_error(echo.apply_to(response.build())),
         }
     }
 }

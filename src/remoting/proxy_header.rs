@@ -27,9 +27,9 @@ pub(super) enum Detected {
 }
 
 pub(super) fn detect(input: &[u8]) -> Detected {
-    if starts_alike(input, V1_START) {
+    if matches_prefix(input, V1_START) {
         detect_v1(input)
-    } else if starts_alike(input, V2_START) {
+    } else if matches_prefix(input, V2_START) {
         detect_v2(input)
     } else {
         Detected::Absent
@@ -37,7 +37,7 @@ pub(super) fn detect(input: &[u8]) -> Detected {
 }
 
 /// Whether `input` and `start` agree as far as both go.
-fn starts_alike(input: &[u8], start: &[u8]) -> bool {
+fn matches_prefix(input: &[u8], start: &[u8]) -> bool {
     input.iter().zip(start).all(|(have, want)| have == want)
 }
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1() {
+    fn parses_v1_headers() {
         check(b"PROXY TCP4 10.0.0.1 10.0.0.2 5000 10911\r\nrest", header(41, "10.0.0.1:5000"));
         check(b"PROXY TCP6 ::1 ::2 5000 10911\r\n", header(31, "[::1]:5000"));
         check(b"PROXY UNKNOWN\r\n", Detected::Header { length: 15, source: None });
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2() {
+    fn parses_v2_headers() {
         let v4 = [10, 0, 0, 1, 10, 0, 0, 2, 0x13, 0x88, 0, 1, 9, 9, 9];
         check(&v2(0x21, 0x11, &v4), header(31, "10.0.0.1:5000"));
         let mut v6 = [0u8; 36];

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Connection;
 use super::connection::Writer;
-use super::outgoing::{Echo, Outgoing, Unbuilt};
+use super::outgoing::{EchoedFields, Outgoing, LazyResponse};
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -35,7 +35,7 @@ pub struct Request {
 /// Something that counts requests until they are answered (`dispatch::Admission`).
 pub trait Gate: Send + Sync {
     /// A request that was let in has been answered.
-    fn leave(&self, ticket: &Ticket, left: Left);
+    fn leave(&self, ticket: &Ticket, outcome: RequestOutcome);
 }
 
 /// What a gate remembers of a request it let in; the slot carries it and looks at none of it.
@@ -53,7 +53,7 @@ pub struct Ticket {
 
 /// How a request left its gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct RequestOutcome {
     /// The answer's code.
     pub response: i32,
     /// Nobody wanted the answer.
@@ -64,15 +64,15 @@ pub struct Left {
     pub suspended: bool,
 }
 
-/// Answers its request exactly once: by [`answer`](ReplySlot::answer), or, if it is dropped before, with code 1, so that
+/// Answers its request exactly once: by [`respond`](ReplySlot::answer), or, if it is dropped before, with code 1, so that
 /// no client waits for nothing.
 #[must_use = "dropping the slot answers with an error"]
 pub struct ReplySlot {
-    echo: Echo,
+    echo: EchoedFields,
     oneway: bool,
     suspended: bool,
     /// It counts among the reads for its peer.
-    paced: bool,
+    holds_read_permit: bool,
     bytes: usize,
     /// Taken when answered.
     target: Option<Target>,
@@ -88,22 +88,22 @@ enum Target {
 impl ReplySlot {
     /// `bytes` is the length of the request's frame; it is given back when the slot is answered.
     pub(super) fn new(connection: Connection, request: &Command, bytes: usize) -> ReplySlot {
-        connection.request_begins(bytes);
-        ReplySlot::to(Target::Connection(connection), request, bytes)
+        connection.begin_request(bytes);
+        ReplySlot::with_target(Target::Connection(connection), request, bytes)
     }
 
     /// A slot for a request made inside this process: the answer arrives at the receiver.
     pub fn local(request: &Command) -> (ReplySlot, oneshot::Receiver<Command>) {
         let (sender, receiver) = oneshot::channel();
-        (ReplySlot::to(Target::Local(sender), request, 0), receiver)
+        (ReplySlot::with_target(Target::Local(sender), request, 0), receiver)
     }
 
-    fn to(target: Target, request: &Command, bytes: usize) -> ReplySlot {
+    fn with_target(target: Target, request: &Command, bytes: usize) -> ReplySlot {
         ReplySlot {
-            echo: Echo { opaque: request.opaque, serialization: request.serialization },
+            echo: EchoedFields { opaque: request.opaque, serialization: request.serialization },
             oneway: request.is_oneway(),
             suspended: false,
-            paced: false,
+            holds_read_permit: false,
             bytes,
             target: Some(target),
             gate: None,
@@ -111,32 +111,32 @@ impl ReplySlot {
     }
 
     /// Answers. Opaque, response flag, header codec, version and language are set here; a oneway request's answer is dropped.
-    pub fn answer(mut self, response: Command) {
+    pub fn respond(mut self, response: Command) {
         self.finish(response, false, Writer::Task);
     }
 
-    /// Answers like [`answer`](ReplySlot::answer), with what the connection's task is to build.
-    pub fn answer_unbuilt(mut self, answer: Box<dyn Unbuilt>) {
-        self.hand_over(Outgoing::Unbuilt(self.echo, answer), false, Writer::Task);
+    /// Answers like [`respond`](ReplySlot::answer), with what the connection's task is to build.
+    pub fn respond_lazily(mut self, response: Box<dyn LazyResponse>) {
+        self.deliver(Outgoing::Lazy(self.echo, response), false, Writer::Task);
     }
 
-    /// Answers like [`answer`](ReplySlot::answer), but wakes no task for it: the answer goes out with what is returned. None when that is done, as there
+    /// Answers like [`respond`](ReplySlot::answer), but wakes no task for it: the answer goes out with what is returned. None when that is done, as there
     /// is no connection or nobody wants an answer.
-    pub fn answer_later(mut self, response: Command) -> Option<Unsent> {
+    pub fn respond_deferred(mut self, response: Command) -> Option<UnsentResponse> {
         let is_wanted = !self.oneway;
         let connection = match &self.target {
             Some(Target::Connection(connection)) if is_wanted => Some(connection.clone()),
             _ => None,
         };
-        self.finish(response, false, Writer::Answerer);
-        connection.map(|connection| Unsent(Some(connection)))
+        self.finish(response, false, Writer::Responder);
+        connection.map(|connection| UnsentResponse(Some(connection)))
     }
 
     /// The answer waits for something to happen (a held long poll), so that its latency is told apart from others
     /// (Java: `RemotingCommand.setSuspended`).
     pub fn suspend(&mut self) {
         self.suspended = true;
-        if std::mem::take(&mut self.paced)
+        if std::mem::take(&mut self.holds_read_permit)
             && let Some(Target::Connection(connection)) = &self.target
         {
             connection.end_read(None);
@@ -146,12 +146,12 @@ impl ReplySlot {
     /// To be awaited before a long answer is read from somewhere: returns when the peer has taken most of what it got before, in the order of the
     /// calls. `false` when it has gone and nobody wants the answer.
     pub async fn may_read(&mut self) -> bool {
-        if self.paced {
+        if self.holds_read_permit {
             return true;
         }
         if let Some(Target::Connection(connection)) = &self.target {
-            self.paced = connection.may_read().await;
-            return self.paced;
+            self.holds_read_permit = connection.begin_read().await;
+            return self.holds_read_permit;
         }
         true
     }
@@ -159,8 +159,8 @@ impl ReplySlot {
     /// Whether [`may_read`](ReplySlot::may_read) would return at once; then it need not be awaited.
     pub fn may_read_now(&mut self) -> bool {
         if let Some(Target::Connection(connection)) = &self.target {
-            self.paced = self.paced || connection.may_read_now();
-            return self.paced;
+            self.holds_read_permit = self.holds_read_permit || connection.try_begin_read();
+            return self.holds_read_permit;
         }
         true
     }
@@ -195,20 +195,20 @@ impl ReplySlot {
     }
 
     fn finish(&mut self, response: Command, given_up: bool, writer: Writer) {
-        self.hand_over(Outgoing::Built(self.echo.answer(response)), given_up, writer);
+        self.deliver(Outgoing::Built(self.echo.apply_to(response)), given_up, writer);
     }
 
-    fn hand_over(&mut self, response: Outgoing, given_up: bool, writer: Writer) {
+    fn deliver(&mut self, response: Outgoing, given_up: bool, writer: Writer) {
         let Some(target) = self.target.take() else {
             return;
         };
         if let Some((gate, ticket)) = self.gate.take() {
             let (oneway, suspended) = (self.oneway, self.suspended);
-            gate.leave(&ticket, Left { response: response.code(), oneway, given_up, suspended });
+            gate.leave(&ticket, RequestOutcome { response: response.code(), oneway, given_up, suspended });
         }
         match target {
             Target::Connection(connection) => {
-                connection.request_ends(self.bytes, (!self.oneway).then_some(response), self.paced, writer);
+                connection.end_request(self.bytes, (!self.oneway).then_some(response), self.holds_read_permit, writer);
             }
             Target::Local(sender) => {
                 // A caller that went away needs no answer.
@@ -234,21 +234,21 @@ impl Drop for ReplySlot {
 /// writes them himself.
 #[must_use = "who drops it wakes a task"]
 #[derive(Debug)]
-pub struct Unsent(Option<Connection>);
+pub struct UnsentResponse(Option<Connection>);
 
-impl Unsent {
+impl UnsentResponse {
     /// Writes it on this thread if the peer takes it at once.
     pub fn send(mut self) {
         if let Some(connection) = self.0.take() {
-            connection.write_from_here();
+            connection.write_inline();
         }
     }
 }
 
-impl Drop for Unsent {
+impl Drop for UnsentResponse {
     fn drop(&mut self) {
         if let Some(connection) = self.0.take() {
-            connection.write_soon();
+            connection.wake_writer();
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 #[derive(Debug, Default)]
-pub(super) struct Signs {
+pub(super) struct Activity {
     /// Grows with every read and write that moved bytes.
     pub(super) progress: AtomicU32,
     /// Grows with every complete frame.
@@ -13,5 +13,5 @@ pub(super) struct Signs {
     /// The socket takes no more bytes now.
     pub(super) blocked: AtomicBool,
     /// It took none between the last two sweeps either.
-    pub(super) stands_still: AtomicBool,
+    pub(super) stalled: AtomicBool,
 }

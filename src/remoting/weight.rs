@@ -5,7 +5,7 @@ use crate::protocol::command::{Command, FLAG_RESPONSE};
 use crate::protocol::frame;
 
 /// What a command weighs without fields, remark and body.
-pub(super) const FIXED: usize = 160;
+pub(super) const BASE_WEIGHT: usize = 160;
 
 /// Upper bound of a command's frame: JSON may write one byte of text as six.
 pub(super) fn frame_length_max(command: &Command) -> usize {
@@ -15,26 +15,26 @@ pub(super) fn frame_length_max(command: &Command) -> usize {
 
 /// Bytes a command counts for while it waits: what it holds, which is more than its frame has.
 pub(super) fn weight(command: &Command) -> usize {
-    FIXED + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
+    BASE_WEIGHT + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }
 
 /// The answer itself, or, when no frame can carry it, one that says so.
-pub(super) fn fitting(answer: Command) -> Command {
-    let length = frame_length_max(&answer);
+pub(super) fn or_too_long_error(response: Command) -> Command {
+    let length = frame_length_max(&response);
     if length <= frame::MAX_FRAME {
-        return answer;
+        return response;
     }
     Command {
         code: response::SYSTEM_ERROR,
-        language: answer.language,
-        version: answer.version,
-        opaque: answer.opaque,
+        language: response.language,
+        version: response.version,
+        opaque: response.opaque,
         flag: FLAG_RESPONSE,
         remark: Some(format!(
             "the answer of {length} bytes is longer than a frame may be ({} bytes), ask for less",
             frame::MAX_FRAME
         )),
-        serialization: answer.serialization,
+        serialization: response.serialization,
         ..Command::default()
     }
 }

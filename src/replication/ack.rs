@@ -11,7 +11,7 @@ use crate::config::{Replication, Role};
 
 /// What is known of the group when a message comes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct ReplicaCounts {
     /// Members alive as the NameServers know, the leader included.
     pub alive: usize,
     /// Followers in sync, the leader not included.
@@ -21,7 +21,7 @@ pub struct Group {
 /// A message may not be stored: fewer replicas are in sync than it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("in-sync replicas not enough: {in_sync} of {needed}")]
-pub struct NotEnough {
+pub struct NotEnoughReplicas {
     /// Replicas in sync, the leader included.
     pub in_sync: usize,
     /// Replicas needed, the leader included.
@@ -30,13 +30,13 @@ pub struct NotEnough {
 
 /// Followers that must acknowledge a message; 0 when nobody waits.
 ///
-/// `waits` is what the producer said (`WAIT`); `group` is known only with `enableSlaveActingMaster`, and only such a group is
+/// `waits` is what the producer said (`LONG_POLL_TIMEOUT`); `group` is known only with `enableSlaveActingMaster`, and only such a group is
 /// checked, as in Java.
 ///
 /// # Errors
-/// [`NotEnough`] before anything is stored.
-pub fn needed(role: Role, options: &Replication, group: Option<Group>, waits: bool) -> Result<usize, NotEnough> {
-    if role != Role::SyncMaster || !waits {
+/// [`NotEnoughReplicas`] before anything is stored.
+pub fn needed(role: Role, options: &Replication, group: Option<ReplicaCounts>, wait_store_ok: bool) -> Result<usize, NotEnoughReplicas> {
+    if role != Role::SyncMaster || !wait_store_ok {
         return Ok(0);
     }
     let wanted = options.in_sync as usize;
@@ -47,7 +47,7 @@ pub fn needed(role: Role, options: &Replication, group: Option<Group>, waits: bo
         false => wanted,
     };
     if needed > live {
-        return Err(NotEnough { in_sync: live, needed });
+        return Err(NotEnoughReplicas { in_sync: live, needed });
     }
     Ok(needed.saturating_sub(1))
 }
@@ -76,20 +76,20 @@ mod tests {
 
     /// `group` is (alive, in sync).
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
-        let known = group.map(|(alive, in_sync)| Group { alive, in_sync });
-        let got = needed(Role::SyncMaster, options, known, true);
-        assert_eq!(got, expected.map_err(|(in_sync, needed)| NotEnough { in_sync, needed }), "{options:?} {group:?}");
+        let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
+        let actual = needed(Role::SyncMaster, options, known, true);
+        assert_eq!(actual, expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }), "{options:?} {group:?}");
     }
 
     #[test]
-    fn plain_sync_master_waits_and_never_refuses() {
+    fn plain_sync_master_waits_and_never_rejects() {
         check(&options(1, 1, false), None, Ok(0));
         check(&options(2, 1, false), None, Ok(1));
         check(&options(3, 1, true), None, Ok(2));
     }
 
     #[test]
-    fn an_acting_group_refuses_what_it_cannot_keep() {
+    fn acting_master_mode_rejects_writes_without_enough_replicas() {
         check(&options(2, 1, false), Some((3, 2)), Ok(1));
         check(&options(2, 1, false), Some((3, 0)), Err((1, 2)));
         check(&options(2, 1, false), Some((1, 2)), Err((1, 2)));
@@ -99,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_an_async_master_or_an_unwilling_producer() {
-        let group = Some(Group { alive: 1, in_sync: 0 });
+    fn no_acks_are_needed_for_an_async_master_or_without_wait() {
+        let group = Some(ReplicaCounts { alive: 1, in_sync: 0 });
         let options = options(3, 1, false);
         assert_eq!(needed(Role::AsyncMaster, &options, group, true), Ok(0));
         assert_eq!(needed(Role::Slave, &options, group, true), Ok(0));

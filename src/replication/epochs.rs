@@ -15,31 +15,31 @@ use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// Epochs are numbered by the seconds since 2020, so that one which was lost with the end of a log is not begun again.
-const FIRST_SECOND: i64 = 1_577_836_800;
+const BASE_UNIX_SECOND: i64 = 1_577_836_800;
 /// Chance numbers the first epoch of a log, below the seconds of today: a master whose disk is replaced may be back within the second in which its slave's
 /// copy began, and what the slave has would be taken for its own.
-const FIRST_NUMBERS: u64 = 200_000_000;
+const FIRST_EPOCH_RANGE: u64 = 200_000_000;
 /// Where the clock does not help, chance keeps two lives apart that begin with the same copy.
-const CHANCES: u64 = 1_000;
+const RANDOM_STEP_RANGE: u64 = 1_000;
 
 /// What the numbers of epochs depend on that begin in one life.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Birth {
+pub struct EpochSeed {
     second: i32,
-    chance: u64,
+    random: u64,
 }
 
-impl Birth {
+impl EpochSeed {
     /// Of a life that begins now.
     #[must_use]
-    pub fn new(now: Millis, chance: u64) -> Birth {
-        let second = i32::try_from(now.0 / 1_000 - FIRST_SECOND).unwrap_or(0).max(0);
-        Birth { second, chance }
+    pub fn new(now: Millis, random: u64) -> EpochSeed {
+        let second = i32::try_from(now.0 / 1_000 - BASE_UNIX_SECOND).unwrap_or(0).max(0);
+        EpochSeed { second, random }
     }
 
     /// From 1 to as many numbers as there are.
-    fn draw(self, numbers: u64) -> i32 {
-        i32::try_from(self.chance % numbers).unwrap_or(0) + 1
+    fn draw(self, range: u64) -> i32 {
+        i32::try_from(self.random % range).unwrap_or(0) + 1
     }
 }
 
@@ -106,11 +106,11 @@ impl Epochs {
 
     /// The number of the next epoch, above all others.
     #[must_use]
-    pub fn next_number(&self, birth: Birth) -> i32 {
+    pub fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
-            None => birth.draw(FIRST_NUMBERS),
-            Some(Epoch { number, .. }) if birth.second > number => birth.second,
-            Some(Epoch { number, .. }) => number.saturating_add(birth.draw(CHANCES)),
+            None => seed.draw(FIRST_EPOCH_RANGE),
+            Some(Epoch { number, .. }) if seed.second > number => seed.second,
+            Some(Epoch { number, .. }) => number.saturating_add(seed.draw(RANDOM_STEP_RANGE)),
         }
     }
 
@@ -127,27 +127,27 @@ impl Epochs {
     }
 
     /// The log was cut: epochs that begin behind its end never were.
-    pub fn cut(&mut self, end: PhysicalOffset) {
+    pub fn truncate(&mut self, end: PhysicalOffset) {
         self.list.retain(|epoch| epoch.start < end);
     }
 
     /// Retention moved the beginning: the oldest epoch now begins there.
-    pub fn advance(&mut self, first: PhysicalOffset) {
-        let gone = self.list.partition_point(|epoch| epoch.start <= first).saturating_sub(1);
-        self.list.drain(..gone);
+    pub fn trim_before(&mut self, first: PhysicalOffset) {
+        let expired = self.list.partition_point(|epoch| epoch.start <= first).saturating_sub(1);
+        self.list.drain(..expired);
     }
 
     /// Up to where a follower's log agrees with its leader's; `None` when no epoch says so.
     ///
     /// Without an epoch in common a later leader has rewritten everything from its oldest epoch on: the logs agree before that.
     #[must_use]
-    pub fn agreement(
+    pub fn consistent_point(
         &self,
         end: PhysicalOffset,
         leader: &Epochs,
         leader_end: PhysicalOffset,
     ) -> Option<PhysicalOffset> {
-        let common = self.common(end, leader, leader_end);
+        let common = self.common_epoch_end(end, leader, leader_end);
         if common.is_some() {
             return common;
         }
@@ -156,27 +156,27 @@ impl Epochs {
         (is_later && own.start <= other.start && other.start <= end).then_some(other.start)
     }
 
-    /// As [`Epochs::agreement`] with a leader that the members of a group have elected: it is right whatever the numbers say.
+    /// As [`Epochs::consistent_point`] with a leader that the members of a group have elected: it is right whatever the numbers say.
     ///
     /// Without an epoch in common, logs that begin at the same byte differ from there on: after two elections in an empty group the follower may have the
     /// newer number, and what it wrote is committed nowhere. Logs that begin elsewhere say nothing of each other: that member must be removed
     /// and added again.
     #[must_use]
-    pub fn agreement_with_elected(
+    pub fn consistent_point_with_elected(
         &self,
         end: PhysicalOffset,
         leader: &Epochs,
         leader_end: PhysicalOffset,
     ) -> Option<PhysicalOffset> {
-        let begin = || {
+        let common_start = || {
             let (own, other) = (self.list.first()?, leader.list.first()?);
             (own.start == other.start).then_some(own.start)
         };
-        self.common(end, leader, leader_end).or_else(begin)
+        self.common_epoch_end(end, leader, leader_end).or_else(common_start)
     }
 
     /// Up to where both hold their newest common epoch.
-    fn common(&self, end: PhysicalOffset, leader: &Epochs, leader_end: PhysicalOffset) -> Option<PhysicalOffset> {
+    fn common_epoch_end(&self, end: PhysicalOffset, leader: &Epochs, leader_end: PhysicalOffset) -> Option<PhysicalOffset> {
         let end_of = |epochs: &Epochs, start, end| epochs.end_after(start).unwrap_or(end);
         let epoch = self.list.iter().rev().find(|epoch| leader.list.contains(epoch))?;
         Some(end_of(self, epoch.start, end).min(end_of(leader, epoch.start, leader_end)))
@@ -198,28 +198,28 @@ impl Epochs {
     /// # Errors
     /// [`EpochFileError`] with the line.
     pub fn from_file(text: &str) -> Result<Epochs, EpochFileError> {
-        let wrong = |line, reason| EpochFileError { line, reason };
+        let error = |line, reason| EpochFileError { line, reason };
         let mut lines = text.lines();
-        let count: usize = lines.next().and_then(|line| line.parse().ok()).ok_or(wrong(1, "not a number of epochs"))?;
-        let stated: u32 = lines.next().and_then(|line| line.parse().ok()).ok_or(wrong(2, "not a CRC"))?;
+        let count: usize = lines.next().and_then(|line| line.parse().ok()).ok_or(error(1, "not a number of epochs"))?;
+        let stored_crc: u32 = lines.next().and_then(|line| line.parse().ok()).ok_or(error(2, "not a CRC"))?;
         let (mut list, mut covered) = (Vec::new(), String::new());
         for (index, line) in lines.enumerate() {
             let epoch = line.split_once('-').and_then(|(number, start)| {
                 Some(Epoch { number: number.parse().ok()?, start: PhysicalOffset(start.parse().ok()?) })
             });
-            let epoch = epoch.ok_or(wrong(index + 3, "not number-start"))?;
+            let epoch = epoch.ok_or(error(index + 3, "not number-start"))?;
             if list.last().is_some_and(|last: &Epoch| last.number >= epoch.number || last.start >= epoch.start) {
-                return Err(wrong(index + 3, "not above the line before"));
+                return Err(error(index + 3, "not above the line before"));
             }
             list.push(epoch);
             covered.push_str(line);
             covered.push('\n');
         }
         if list.len() != count {
-            return Err(wrong(1, "another number of epochs follows"));
+            return Err(error(1, "another number of epochs follows"));
         }
-        if stated != 0 && stated != crc(&covered) {
-            return Err(wrong(2, "the CRC does not match"));
+        if stored_crc != 0 && stored_crc != crc(&covered) {
+            return Err(error(2, "the CRC does not match"));
         }
         Ok(Epochs { list })
     }
@@ -238,9 +238,9 @@ mod tests {
         Epochs::new(list.iter().map(|&(number, start)| Epoch { number, start: PhysicalOffset(start) }))
     }
 
-    fn check(follower: &[(i32, i64)], end: i64, leader: &[(i32, i64)], leader_end: i64, agreement: Option<i64>) {
-        let found = epochs(follower).agreement(PhysicalOffset(end), &epochs(leader), PhysicalOffset(leader_end));
-        assert_eq!(found, agreement.map(PhysicalOffset), "{follower:?} up to {end}, {leader:?} up to {leader_end}");
+    fn check(follower: &[(i32, i64)], end: i64, leader: &[(i32, i64)], leader_end: i64, expected: Option<i64>) {
+        let actual = epochs(follower).consistent_point(PhysicalOffset(end), &epochs(leader), PhysicalOffset(leader_end));
+        assert_eq!(actual, expected.map(PhysicalOffset), "{follower:?} up to {end}, {leader:?} up to {leader_end}");
     }
 
     #[test]
@@ -261,11 +261,11 @@ mod tests {
     }
 
     #[test]
-    fn an_elected_leader_is_right_about_a_common_beginning() {
-        let check = |follower: &[(i32, i64)], leader: &[(i32, i64)], agreement: Option<i64>| {
-            let found =
-                epochs(follower).agreement_with_elected(PhysicalOffset(250), &epochs(leader), PhysicalOffset(900));
-            assert_eq!(found, agreement.map(PhysicalOffset), "{follower:?}, {leader:?}");
+    fn logs_without_a_common_epoch_diverge_at_their_common_start() {
+        let check = |follower: &[(i32, i64)], leader: &[(i32, i64)], expected: Option<i64>| {
+            let actual =
+                epochs(follower).consistent_point_with_elected(PhysicalOffset(250), &epochs(leader), PhysicalOffset(900));
+            assert_eq!(actual, expected.map(PhysicalOffset), "{follower:?}, {leader:?}");
         };
         check(&[(1, 0), (3, 200)], &[(1, 0), (2, 100)], Some(100));
         check(&[(3, 0)], &[(2, 0), (4, 300)], Some(0));
@@ -275,28 +275,28 @@ mod tests {
     }
 
     #[test]
-    fn two_lives_with_one_past_have_two_numbers() {
+    fn restarts_from_the_same_log_get_distinct_epoch_numbers() {
         let past = epochs(&[(1, 0), (500, 300)]);
         let number =
-            |second: i64, chance| past.next_number(Birth::new(Millis((FIRST_SECOND + second) * 1_000), chance));
+            |second: i64, random| past.next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + second) * 1_000), random));
         assert_eq!([number(600, 7), number(601, 7)], [600, 601]);
         // The clock was set back.
         assert_eq!([number(400, 7), number(400, 8)], [508, 509]);
     }
 
     #[test]
-    fn two_empty_disks_within_a_second_are_told_apart() {
+    fn empty_logs_started_in_the_same_second_get_distinct_epochs() {
         let first =
-            |chance| Epochs::default().next_number(Birth::new(Millis((FIRST_SECOND + 300_000_000) * 1_000), chance));
-        assert_eq!([first(0), first(1_000), first(FIRST_NUMBERS - 1)], [1, 1_001, 200_000_000]);
+            |random| Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random));
+        assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_RANGE - 1)], [1, 1_001, 200_000_000]);
         // What the first master wrote is not the second one's.
         let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));
-        let agreement = |own: &Epochs, other: &Epochs| own.agreement(PhysicalOffset(900), other, PhysicalOffset(80));
-        assert_eq!([agreement(&slave, &master), agreement(&master, &slave)], [Some(PhysicalOffset(0)), None]);
+        let consistent_point = |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));
+        assert_eq!([consistent_point(&slave, &master), consistent_point(&master, &slave)], [Some(PhysicalOffset(0)), None]);
     }
 
     #[test]
-    fn an_epoch_without_a_byte_gives_way() {
+    fn an_empty_epoch_is_replaced_by_the_next() {
         let mut list = epochs(&[(1, 0), (2, 300)]);
         list.begin(Epoch { number: 3, start: PhysicalOffset(300) });
         assert_eq!(list, epochs(&[(1, 0), (3, 300)]));
@@ -306,14 +306,14 @@ mod tests {
             (list.end_after(PhysicalOffset(300)), list.end_after(PhysicalOffset(500))),
             (Some(PhysicalOffset(500)), None)
         );
-        list.cut(PhysicalOffset(500));
+        list.truncate(PhysicalOffset(500));
         assert_eq!(list, epochs(&[(1, 0), (3, 300)]));
-        list.advance(PhysicalOffset(300));
+        list.trim_before(PhysicalOffset(300));
         assert_eq!(list, epochs(&[(3, 300)]));
     }
 
     #[test]
-    fn the_file_is_javas() {
+    fn the_file_format_matches_java() {
         let list = epochs(&[(1, 0), (3, 300)]);
         let text = list.to_file();
         assert_eq!(text, format!("2\n{}\n1-0\n3-300\n", crc("1-0\n3-300\n")));

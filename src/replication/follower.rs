@@ -9,16 +9,16 @@
 //! Follows Java's `DefaultHAClient`, but reports at once instead of after 5 s, and comes back at once instead of after 5 s.
 
 use super::epochs::Epochs;
-use super::sender::{Closed, LinkOptions, LogState};
-use crate::protocol::ha::{Dialect, Head, Hello, Report, Welcome};
+use super::sender::{LinkCloseReason, LinkOptions, LogState};
+use crate::protocol::ha::{Dialect, TransferHeader, Hello, Report, Welcome};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
 /// The first pause after a second failure in a row, and the longest: a master that is back waits for its slaves a few seconds.
-const PAUSE: (i64, i64) = (100, 1_000);
+const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
 /// The longest within a DLedger group: a leader that was just elected opens in a moment, and nothing is committed before.
-const PAUSE_IN_GROUP: i64 = 200;
+const DLEDGER_RECONNECT_DELAY_MAX: i64 = 200;
 
 /// A Java leader says nothing of its log, so a follower asks it for the newest of its own bytes too: whoever has others, or none there, is
 /// not whom it has followed.
@@ -40,17 +40,17 @@ pub enum Step {
 
 /// What a greeting led to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Agreed {
+pub struct HandshakeResult {
     /// This log must be cut back to here before anything is appended.
-    pub cut: Option<PhysicalOffset>,
+    pub truncate_to: Option<PhysicalOffset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// No link; the next attempt is due then.
-    Parted { retry: Moment },
+    Disconnected { retry_at: Moment },
     /// Connected, the leader has not said anything.
-    Greeting,
+    Handshaking,
     /// Bytes come.
     Following { dialect: Dialect },
 }
@@ -68,16 +68,16 @@ pub struct Follower {
     /// Where the next frame must begin; `None` takes the first one wherever it begins.
     next: Option<PhysicalOffset>,
     /// The end of this log, until a Java leader has shown that it has bytes before that.
-    compares_below: Option<PhysicalOffset>,
+    overlap_end: Option<PhysicalOffset>,
     /// A frame has come on this link.
-    has_begun: bool,
+    has_received_frame: bool,
     /// The epoch of the newest frame.
     epoch: i32,
     reported: Option<PhysicalOffset>,
     /// Frames refused by the log when the link was made.
-    refused: u64,
+    rejected_frames: u64,
     last_sent: Moment,
-    last_heard: Moment,
+    last_received: Moment,
 }
 
 impl Follower {
@@ -88,16 +88,16 @@ impl Follower {
             options,
             broker,
             term: None,
-            state: State::Parted { retry: now },
+            state: State::Disconnected { retry_at: now },
             failures: 0,
             next: None,
-            compares_below: None,
-            has_begun: false,
+            overlap_end: None,
+            has_received_frame: false,
             epoch: 0,
             reported: None,
-            refused: 0,
+            rejected_frames: 0,
             last_sent: now,
-            last_heard: now,
+            last_received: now,
         }
     }
 
@@ -108,110 +108,110 @@ impl Follower {
     }
 
     /// The leader's address changed: the next attempt is due now.
-    pub fn leader_changed(&mut self, now: Moment) {
+    pub fn on_leader_changed(&mut self, now: Moment) {
         self.failures = 0;
-        if let State::Parted { retry } = &mut self.state {
-            *retry = now;
+        if let State::Disconnected { retry_at } = &mut self.state {
+            *retry_at = now;
         }
     }
 
     /// The next link will be of this term, within a DLedger group.
-    pub fn turn_to(&mut self, term: Option<Term>) {
+    pub fn set_term(&mut self, term: Option<Term>) {
         self.term = term;
     }
 
     /// A connection stands; what to send first.
-    pub fn connected(&mut self, now: Moment, log: &LogState) -> Hello {
-        self.state = State::Greeting;
-        (self.last_sent, self.last_heard) = (now, now);
-        (self.reported, self.has_begun) = (None, false);
-        self.compares_below = None;
-        self.refused = log.refused;
+    pub fn on_connected(&mut self, now: Moment, log: &LogState) -> Hello {
+        self.state = State::Handshaking;
+        (self.last_sent, self.last_received) = (now, now);
+        (self.reported, self.has_received_frame) = (None, false);
+        self.overlap_end = None;
+        self.rejected_frames = log.rejected_frames;
         self.next = (log.end.0 > 0).then_some(log.end);
         self.epoch = log.epochs.newest().map_or(0, |epoch| epoch.number);
-        let broker = log.controlled.map_or(self.broker, |controlled| controlled.id);
-        Hello { broker, end: self.asks_from(log), port: self.options.port, term: self.term }
+        let broker = log.controller_mode.map_or(self.broker, |controlled| controlled.id);
+        Hello { broker, end: self.start_offset(log), port: self.options.port, term: self.term }
     }
 
     /// Where a Java leader is to begin: never in a file before the newest, which it may have deleted.
-    fn asks_from(&self, log: &LogState) -> PhysicalOffset {
+    fn start_offset(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
         }
-        let file = PhysicalOffset(log.end.0 - log.end.0.rem_euclid(log.segment_bytes));
+        let file_start = PhysicalOffset(log.end.0 - log.end.0.rem_euclid(log.segment_bytes));
         // To a Java leader 0 means "whatever you like".
         let from = PhysicalOffset((log.end.0 - COMPARED_BYTES).max(1));
-        from.max(file).max(log.first).min(log.end)
+        from.max(file_start).max(log.first).min(log.end)
     }
 
     /// The leader is one of ours.
     ///
     /// # Errors
     /// Why this log cannot follow that leader.
-    pub fn welcomed(&mut self, now: Moment, welcome: &Welcome, log: &LogState) -> Result<Agreed, Closed> {
-        self.last_heard = now;
-        let theirs = welcome.reign.map(|reign| reign.term);
-        if theirs != self.term {
-            return Err(Closed::Term { link: self.term, now: theirs });
+    pub fn on_welcome(&mut self, now: Moment, welcome: &Welcome, log: &LogState) -> Result<HandshakeResult, LinkCloseReason> {
+        self.last_received = now;
+        let leader_term = welcome.reign.map(|info| info.term);
+        if leader_term != self.term {
+            return Err(LinkCloseReason::TermMismatch { link: self.term, now: leader_term });
         }
         self.state = State::Following { dialect: Dialect::Ours };
         if log.end.0 == 0 {
-            return Ok(Agreed { cut: None });
+            return Ok(HandshakeResult { truncate_to: None });
         }
         let leader = Epochs::new(welcome.epochs.iter().copied());
-        let agreement = match self.term {
-            Some(_) => log.epochs.agreement_with_elected(log.end, &leader, welcome.end),
-            None => log.epochs.agreement(log.end, &leader, welcome.end),
+        let consistent_point = match self.term {
+            Some(_) => log.epochs.consistent_point_with_elected(log.end, &leader, welcome.end),
+            None => log.epochs.consistent_point(log.end, &leader, welcome.end),
         };
-        let agreement = match agreement {
-            Some(agreement) => agreement,
+        let consistent_point = match consistent_point {
+            Some(consistent_point) => consistent_point,
             // A log that a Java master wrote has no epochs; as in Java its bytes are believed.
             None if log.epochs.list().is_empty() && log.end <= welcome.end => log.end,
             None if self.term.is_some() => return Err(no_epoch_in_common(log, &leader)),
             // They agree on nothing; whether this one is given up is not decided here.
             None => log.first,
         };
-        self.next = Some(agreement);
-        Ok(Agreed { cut: (agreement < log.end).then_some(agreement) })
+        self.next = Some(consistent_point);
+        Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
     }
 
     /// The leader answered in Java's dialect: it took the greeting for the first report.
-    pub fn answered_in_java(&mut self, now: Moment, log: &LogState) {
-        self.last_heard = now;
+    pub fn on_java_response(&mut self, now: Moment, log: &LogState) {
+        self.last_received = now;
         self.state = State::Following { dialect: Dialect::Java };
-        let from = self.asks_from(log);
+        let from = self.start_offset(log);
         self.next = self.next.map(|_| from);
         self.reported = Some(from);
-        self.compares_below = Some(log.end);
+        self.overlap_end = Some(log.end);
     }
 
     /// A frame begins.
     ///
     /// # Errors
     /// Why the link must be closed.
-    pub fn frame(&mut self, now: Moment, head: &Head) -> Result<(), Closed> {
-        self.last_heard = now;
-        if head.confirms().is_some() {
+    pub fn on_frame(&mut self, now: Moment, header: &TransferHeader) -> Result<(), LinkCloseReason> {
+        self.last_received = now;
+        if header.confirms().is_some() {
             return Ok(());
         }
         if let Some(expected) = self.next
-            && head.at != expected
+            && header.at != expected
         {
-            if self.term.is_some() && !self.has_begun && head.at > expected {
-                return Err(Closed::Outrun { end: expected, first: head.at });
+            if self.term.is_some() && !self.has_received_frame && header.at > expected {
+                return Err(LinkCloseReason::LogGap { end: expected, first: header.at });
             }
-            return Err(Closed::Position { at: head.at, expected });
+            return Err(LinkCloseReason::UnexpectedOffset { at: header.at, expected });
         }
-        if self.compares_below.take().is_some_and(|end| head.length == 0 && head.at < end) {
-            return Err(Closed::Shorter { at: head.at });
+        if self.overlap_end.take().is_some_and(|end| header.length == 0 && header.at < end) {
+            return Err(LinkCloseReason::LeaderLogShorter { at: header.at });
         }
-        (self.failures, self.has_begun) = (0, true);
-        if head.length > 0 {
-            if self.next.is_none() && head.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java }) {
-                tracing::warn!(from = %head.at, "a Java master sends a new slave only its newest file: older messages and timers are not here");
+        (self.failures, self.has_received_frame) = (0, true);
+        if header.length > 0 {
+            if self.next.is_none() && header.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java }) {
+                tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: older messages and timers are not here");
             }
-            self.next = Some(head.at + i64::try_from(head.length).unwrap_or(0));
-            self.epoch = head.epoch;
+            self.next = Some(header.at + i64::try_from(header.length).unwrap_or(0));
+            self.epoch = header.epoch;
         }
         Ok(())
     }
@@ -220,33 +220,33 @@ impl Follower {
     ///
     /// # Errors
     /// Why the link must be closed.
-    pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, Closed> {
+    pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         let dialect = match self.state {
             // The greeting is a report to a Java leader, so it must not promise what a power failure may take.
-            State::Parted { .. } if log.durable < log.end => return Ok(Step::Wait { until: now.plus(PAUSE.1) }),
-            State::Parted { retry } if now >= retry || retry.since(now) > PAUSE.1 => return Ok(Step::Connect),
-            State::Parted { retry } => return Ok(Step::Wait { until: retry }),
-            State::Greeting => None,
+            State::Disconnected { .. } if log.durable < log.end => return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) }),
+            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MILLIS.1 => return Ok(Step::Connect),
+            State::Disconnected { retry_at } => return Ok(Step::Wait { until: retry_at }),
+            State::Handshaking => None,
             State::Following { dialect } => Some(dialect),
         };
         // Of what this member has now, nothing may be told to a leader of before: it may be another one's.
         if log.term != self.term {
-            return Err(Closed::Term { link: self.term, now: log.term });
+            return Err(LinkCloseReason::TermMismatch { link: self.term, now: log.term });
         }
-        if log.refused != self.refused {
+        if log.rejected_frames != self.rejected_frames {
             // A frame came, and the log has not taken it: the next link would end as soon.
             self.failures = self.failures.max(1);
-            return Err(Closed::Refused);
+            return Err(LinkCloseReason::AppendRejected);
         }
-        let silent = now.since(self.last_heard);
-        if silent >= self.options.housekeeping {
-            return Err(Closed::Silent { millis: silent });
+        let idle_millis = now.since(self.last_received);
+        if idle_millis >= self.options.idle_timeout_millis {
+            return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
         }
-        let deadline = self.last_heard.plus(self.options.housekeeping);
+        let deadline = self.last_received.plus(self.options.idle_timeout_millis);
         if dialect.is_none() {
             return Ok(Step::Wait { until: deadline });
         }
-        let heartbeat = self.last_sent.plus(self.options.heartbeat);
+        let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
         // What was cut away is not reported any more, what is not appended yet neither.
         let end = self.next.map_or(log.durable, |next| log.durable.min(next));
         if self.reported.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
@@ -257,26 +257,26 @@ impl Follower {
         Ok(Step::Wait { until: heartbeat.min(deadline) })
     }
 
-    fn pause_max(&self) -> i64 {
-        if self.term.is_some() { PAUSE_IN_GROUP } else { PAUSE.1 }
+    fn reconnect_delay_max(&self) -> i64 {
+        if self.term.is_some() { DLEDGER_RECONNECT_DELAY_MAX } else { RECONNECT_DELAY_MILLIS.1 }
     }
 
     /// The link is gone, or could not be made.
-    pub fn lost(&mut self, now: Moment) {
-        let pause = match self.failures {
+    pub fn on_disconnected(&mut self, now: Moment) {
+        let delay = match self.failures {
             0 => 0,
-            failures => PAUSE.0.saturating_mul(1 << (failures - 1).min(16)).min(self.pause_max()),
+            failures => RECONNECT_DELAY_MILLIS.0.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max()),
         };
         self.failures += 1;
-        self.state = State::Parted { retry: now.plus(pause) };
+        self.state = State::Disconnected { retry_at: now.plus(delay) };
     }
 }
 
 /// An elected leader whose epochs begin later than those of this log had what they have in common, and has deleted it.
-fn no_epoch_in_common(log: &LogState, leader: &Epochs) -> Closed {
+fn no_epoch_in_common(log: &LogState, leader: &Epochs) -> LinkCloseReason {
     match (log.epochs.list().first(), leader.list().first()) {
-        (Some(own), Some(other)) if own.start < other.start => Closed::Outrun { end: log.end, first: other.start },
-        _ => Closed::NoAgreement,
+        (Some(own), Some(other)) if own.start < other.start => LinkCloseReason::LogGap { end: log.end, first: other.start },
+        _ => LinkCloseReason::NoCommonEpoch,
     }
 }
 
@@ -288,7 +288,7 @@ mod tests {
     use crate::protocol::ha::{Epoch, LeaderInfo};
 
     const OPTIONS: LinkOptions =
-        LinkOptions { heartbeat: 5_000, housekeeping: 20_000, batch: 100, flow_limit: None, port: 10_921 };
+        LinkOptions { heartbeat_millis: 5_000, idle_timeout_millis: 20_000, batch_bytes: 100, flow_limit: None, port: 10_921 };
 
     fn epochs(list: &[(i32, i64)]) -> Vec<Epoch> {
         list.iter().map(|&(number, start)| Epoch { number, start: PhysicalOffset(start) }).collect()
@@ -302,11 +302,11 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new(epochs(list))),
             epochs_saved: true,
-            refused: 0,
-            heard: None,
-            leads: true,
+            rejected_frames: 0,
+            leader_contacts: None,
+            accepts_followers: true,
             term: None,
-            controlled: None,
+            controller_mode: None,
         }
     }
 
@@ -314,9 +314,9 @@ mod tests {
         let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
         assert_eq!(follower.step(Moment(0), log), Ok(Step::Connect));
         let hello = Hello { broker: BrokerId(1), end: log.end, port: OPTIONS.port, term: log.term };
-        follower.turn_to(log.term);
+        follower.set_term(log.term);
         let hello = if log.term.is_some() { hello } else { Hello { end: PhysicalOffset(log.end.0.min(1)), ..hello } };
-        assert_eq!(follower.connected(Moment(0), log), hello);
+        assert_eq!(follower.on_connected(Moment(0), log), hello);
         follower
     }
 
@@ -324,8 +324,8 @@ mod tests {
         Step::Report(Report { epoch, end: PhysicalOffset(end) })
     }
 
-    fn head(epoch: i32, at: i64, length: usize) -> Head {
-        Head { epoch, at: PhysicalOffset(at), length }
+    fn header(epoch: i32, at: i64, length: usize) -> TransferHeader {
+        TransferHeader { epoch, at: PhysicalOffset(at), length }
     }
 
     fn check_welcome(
@@ -333,16 +333,16 @@ mod tests {
         end: i64,
         leader: &[(i32, i64)],
         leader_end: i64,
-        expected: Result<Option<i64>, Closed>,
+        expected: Result<Option<i64>, LinkCloseReason>,
     ) {
         let log = log(end, end, own);
         let welcome = Welcome { end: PhysicalOffset(leader_end), epochs: epochs(leader), reign: None };
-        let agreed = follower(&log).welcomed(Moment(0), &welcome, &log);
-        assert_eq!(agreed.map(|agreed| agreed.cut), expected.map(|cut| cut.map(PhysicalOffset)), "{own:?} {end}");
+        let result = follower(&log).on_welcome(Moment(0), &welcome, &log);
+        assert_eq!(result.map(|agreed| agreed.truncate_to), expected.map(|cut| cut.map(PhysicalOffset)), "{own:?} {end}");
     }
 
     #[test]
-    fn a_greeting_cuts_back_to_the_newest_common_epoch() {
+    fn the_handshake_truncates_to_the_newest_common_epoch() {
         let leader = [(1, 0), (3, 500)];
         check_welcome(&[(1, 0)], 450, &leader, 900, Ok(None));
         check_welcome(&[(1, 0)], 600, &leader, 900, Ok(Some(500)));
@@ -360,83 +360,83 @@ mod tests {
         let mut follower = follower(&start);
         assert_eq!(follower.step(Moment(1), &start), Ok(Step::Wait { until: Moment(20_000) }));
         let welcome = Welcome { end: PhysicalOffset(300), epochs: epochs(&[(1, 0)]), reign: None };
-        follower.welcomed(Moment(1), &welcome, &start).unwrap();
+        follower.on_welcome(Moment(1), &welcome, &start).unwrap();
         assert_eq!(follower.step(Moment(1), &start), Ok(report(1, 100)));
-        follower.frame(Moment(2), &head(1, 100, 50)).unwrap();
+        follower.on_frame(Moment(2), &header(1, 100, 50)).unwrap();
         assert_eq!(follower.step(Moment(2), &start), Ok(Step::Wait { until: Moment(5_001) }));
         assert_eq!(follower.step(Moment(2), &log(150, 100, &[(1, 0)])), Ok(Step::Wait { until: Moment(5_001) }));
         assert_eq!(follower.step(Moment(3), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         assert_eq!(follower.step(Moment(5_003), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
-        let expected = Closed::Position { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
-        assert_eq!(follower.frame(Moment(5_004), &head(1, 200, 50)), Err(expected));
-        let refused = LogState { refused: 1, ..log(150, 150, &[(1, 0)]) };
-        assert_eq!(follower.step(Moment(5_004), &refused), Err(Closed::Refused));
+        let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
+        assert_eq!(follower.on_frame(Moment(5_004), &header(1, 200, 50)), Err(expected));
+        let refused = LogState { rejected_frames: 1, ..log(150, 150, &[(1, 0)]) };
+        assert_eq!(follower.step(Moment(5_004), &refused), Err(LinkCloseReason::AppendRejected));
         // Else two brokers of one process would do nothing else until it takes them.
-        let mut parted = follower.clone();
-        parted.lost(Moment(5_004));
-        assert_eq!(parted.step(Moment(5_004), &refused), Ok(Step::Wait { until: Moment(5_104) }));
-        assert_eq!(follower.step(Moment(25_004), &start), Err(Closed::Silent { millis: 20_000 }));
+        let mut disconnected = follower.clone();
+        disconnected.on_disconnected(Moment(5_004));
+        assert_eq!(disconnected.step(Moment(5_004), &refused), Ok(Step::Wait { until: Moment(5_104) }));
+        assert_eq!(follower.step(Moment(25_004), &start), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
     }
 
     #[test]
-    fn a_link_of_a_group_ends_with_its_term() {
-        let of = |term: i32| LogState { term: Some(Term(term)), ..log(100, 100, &[(1, 0)]) };
+    fn a_dledger_link_closes_when_the_term_changes() {
+        let log_with = |term: i32| LogState { term: Some(Term(term)), ..log(100, 100, &[(1, 0)]) };
         let welcome = |term: Option<i32>| Welcome {
             end: PhysicalOffset(300),
             epochs: epochs(&[(1, 0)]),
             reign: term.map(|term| LeaderInfo { term: Term(term), requests: ([127, 0, 0, 1], 10_911).into() }),
         };
-        let ended = |now: Option<i32>| Closed::Term { link: Some(Term(3)), now: now.map(Term) };
+        let ended = |now: Option<i32>| LinkCloseReason::TermMismatch { link: Some(Term(3)), now: now.map(Term) };
         for other in [None, Some(2), Some(4)] {
-            assert_eq!(follower(&of(3)).welcomed(Moment(1), &welcome(other), &of(3)), Err(ended(other)));
+            assert_eq!(follower(&log_with(3)).on_welcome(Moment(1), &welcome(other), &log_with(3)), Err(ended(other)));
         }
-        let mut follower = follower(&of(3));
-        follower.welcomed(Moment(1), &welcome(Some(3)), &of(3)).unwrap();
-        assert_eq!(follower.step(Moment(1), &of(3)), Ok(report(1, 100)));
-        assert_eq!(follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..of(4) }), Err(ended(Some(4))));
+        let mut follower = follower(&log_with(3));
+        follower.on_welcome(Moment(1), &welcome(Some(3)), &log_with(3)).unwrap();
+        assert_eq!(follower.step(Moment(1), &log_with(3)), Ok(report(1, 100)));
+        assert_eq!(follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..log_with(4) }), Err(ended(Some(4))));
     }
 
     #[test]
-    fn a_member_whose_group_has_deleted_what_comes_next_begins_anew() {
-        let of = |end: i64, list: &[(i32, i64)]| LogState { term: Some(Term(3)), ..log(end, end, list) };
-        let outrun = |end, first| Err(Closed::Outrun { end: PhysicalOffset(end), first: PhysicalOffset(first) });
+    fn a_member_behind_the_leaders_retention_reports_a_log_gap() {
+        let log_with = |end: i64, list: &[(i32, i64)]| LogState { term: Some(Term(3)), ..log(end, end, list) };
+        let log_gap = |end, first| Err(LinkCloseReason::LogGap { end: PhysicalOffset(end), first: PhysicalOffset(first) });
         let welcome = |list: &[(i32, i64)]| Welcome {
             end: PhysicalOffset(9_000),
             epochs: epochs(list),
             reign: Some(LeaderInfo { term: Term(3), requests: ([127, 0, 0, 1], 10_911).into() }),
         };
-        let own = of(100, &[(1, 0)]);
+        let own = log_with(100, &[(1, 0)]);
         let mut member = follower(&own);
-        member.welcomed(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
-        assert_eq!(member.frame(Moment(2), &head(1, 5_000, 50)), outrun(100, 5_000));
+        member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
+        assert_eq!(member.on_frame(Moment(2), &header(1, 5_000, 50)), log_gap(100, 5_000));
         // The epochs of that time are gone too.
-        let refused = |list: &[(i32, i64)]| follower(&own).welcomed(Moment(1), &welcome(list), &own).map(drop);
-        assert_eq!(refused(&[(3, 8_000)]), outrun(100, 8_000));
-        assert_eq!(refused(&[(3, 50)]), outrun(100, 50), "its newest bytes were committed nowhere");
-        let late = of(100, &[(1, 60)]);
-        let nothing_missing = follower(&late).welcomed(Moment(1), &welcome(&[(3, 0)]), &late).map(drop);
-        assert_eq!(nothing_missing, Err(Closed::NoAgreement));
+        let refused = |list: &[(i32, i64)]| follower(&own).on_welcome(Moment(1), &welcome(list), &own).map(drop);
+        assert_eq!(refused(&[(3, 8_000)]), log_gap(100, 8_000));
+        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50), "its newest bytes were committed nowhere");
+        let late = log_with(100, &[(1, 60)]);
+        let nothing_missing = follower(&late).on_welcome(Moment(1), &welcome(&[(3, 0)]), &late).map(drop);
+        assert_eq!(nothing_missing, Err(LinkCloseReason::NoCommonEpoch));
         // What is missing in the midst of a link is a mistake, and costs nobody a log.
-        member.connected(Moment(3), &own);
-        member.welcomed(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
-        member.frame(Moment(3), &head(1, 100, 50)).unwrap();
-        let expected = Closed::Position { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
-        assert_eq!(member.frame(Moment(3), &head(1, 200, 50)), Err(expected));
+        member.on_connected(Moment(3), &own);
+        member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
+        member.on_frame(Moment(3), &header(1, 100, 50)).unwrap();
+        let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
+        assert_eq!(member.on_frame(Moment(3), &header(1, 200, 50)), Err(expected));
     }
 
     #[test]
-    fn nothing_is_promised_that_is_not_on_disk() {
+    fn connects_only_after_the_log_is_durable() {
         let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
         assert_eq!(follower.step(Moment(0), &log(100, 90, &[(1, 0)])), Ok(Step::Wait { until: Moment(1_000) }));
         assert_eq!(follower.step(Moment(0), &log(100, 100, &[(1, 0)])), Ok(Step::Connect));
     }
 
     #[test]
-    fn a_java_leader_has_the_greeting_for_a_report() {
+    fn a_java_leader_treats_the_hello_as_the_first_report() {
         let empty = log(0, 0, &[]);
         let mut follower = follower(&empty);
-        follower.answered_in_java(Moment(1), &empty);
-        follower.frame(Moment(1), &head(0, 2_000, 30)).unwrap();
+        follower.on_java_response(Moment(1), &empty);
+        follower.on_frame(Moment(1), &header(0, 2_000, 30)).unwrap();
         assert_eq!(follower.step(Moment(1), &empty), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(follower.step(Moment(1), &log(2_030, 2_030, &[])), Ok(report(0, 2_030)));
     }
@@ -444,38 +444,38 @@ mod tests {
     #[test]
     fn a_java_leader_must_have_the_newest_bytes() {
         let own = log(7_500, 7_500, &[]);
-        let greeted = || {
+        let connected = || {
             let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
             // Of the newest file only.
-            assert_eq!(follower.connected(Moment(0), &own).end, PhysicalOffset(7_000));
-            follower.answered_in_java(Moment(1), &own);
+            assert_eq!(follower.on_connected(Moment(0), &own).end, PhysicalOffset(7_000));
+            follower.on_java_response(Moment(1), &own);
             follower
         };
-        let mut follower = greeted();
-        assert_eq!(follower.frame(Moment(1), &head(0, 7_000, 600)), Ok(()));
+        let mut follower = connected();
+        assert_eq!(follower.on_frame(Moment(1), &header(0, 7_000, 600)), Ok(()));
         assert_eq!(follower.step(Moment(1), &own), Ok(report(0, 7_500)));
-        assert_eq!(greeted().frame(Moment(1), &head(0, 7_000, 0)), Err(Closed::Shorter { at: PhysicalOffset(7_000) }));
+        assert_eq!(connected().on_frame(Moment(1), &header(0, 7_000, 0)), Err(LinkCloseReason::LeaderLogShorter { at: PhysicalOffset(7_000) }));
     }
 
     #[test]
-    fn a_lost_link_is_made_again_at_once_then_after_growing_pauses() {
+    fn reconnects_immediately_then_with_backoff() {
         let log = log(0, 0, &[]);
         let mut follower = follower(&log);
         let mut waits = Vec::new();
         for _ in 0..8 {
-            follower.lost(Moment(0));
+            follower.on_disconnected(Moment(0));
             waits.push(match follower.step(Moment(0), &log) {
                 Ok(Step::Wait { until }) => until.0,
                 _ => 0,
             });
         }
         assert_eq!(waits, [0, 100, 200, 400, 800, 1_000, 1_000, 1_000]);
-        follower.leader_changed(Moment(7));
+        follower.on_leader_changed(Moment(7));
         assert_eq!(follower.step(Moment(7), &log), Ok(Step::Connect));
-        follower.connected(Moment(7), &log);
-        follower.answered_in_java(Moment(7), &log);
-        follower.frame(Moment(7), &head(0, 0, 0)).unwrap();
-        follower.lost(Moment(7));
+        follower.on_connected(Moment(7), &log);
+        follower.on_java_response(Moment(7), &log);
+        follower.on_frame(Moment(7), &header(0, 0, 0)).unwrap();
+        follower.on_disconnected(Moment(7));
         assert_eq!(follower.step(Moment(7), &log), Ok(Step::Connect));
     }
 }

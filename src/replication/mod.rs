@@ -43,9 +43,9 @@ use progress::{Session, SessionId};
 
 /// What links tell the broker they belong to.
 #[derive(Debug)]
-pub enum Incoming {
+pub enum LinkEvent {
     /// A slave has come to the port for the log, whether it is let in or not.
-    Greeted {
+    SlaveConnected {
         /// Its id.
         slave: BrokerId,
         /// Where it takes requests, if it says so.
@@ -58,7 +58,7 @@ pub enum Incoming {
         /// Its link.
         session: SessionId,
         /// Who it is.
-        about: Session,
+        info: Session,
         /// What the link carries.
         traffic: Arc<Traffic>,
     },
@@ -81,31 +81,31 @@ pub enum Incoming {
         /// How it speaks.
         dialect: Dialect,
         /// What the leader of a DLedger group has said of itself.
-        reign: Option<LeaderInfo>,
+        leader_info: Option<LeaderInfo>,
     },
     /// The leader's log has these epochs: they must be on disk before its bytes come.
-    Adopt {
+    AdoptEpochs {
         /// All of them; none of a Java leader.
         epochs: Epochs,
         /// The term of the link, within a DLedger group.
         term: Option<Term>,
     },
     /// The leader of a DLedger group has deleted what this log needs next.
-    Outrun {
+    LogGap {
         /// The term of the link.
         term: Term,
         /// Where the leader's log begins.
-        first: PhysicalOffset,
+        leader_start: PhysicalOffset,
     },
     /// The logs have been compared: how far the leader's went when it welcomed this link of a DLedger group.
-    Compared {
+    LogsCompared {
         /// The term of the link.
         term: Term,
         /// The leader's end.
         end: PhysicalOffset,
     },
     /// The log must be cut back before the leader's bytes can be appended.
-    Cut {
+    Truncate {
         /// Its new end.
         to: PhysicalOffset,
         /// The term of the link, within a DLedger group.
@@ -119,7 +119,7 @@ pub enum Incoming {
         end: PhysicalOffset,
     },
     /// The leader lives and has nothing to send.
-    Heard,
+    Heartbeat,
     /// Bytes of the leader's log.
     Received {
         /// Who wrote them; 0 when the leader does not say.
@@ -132,12 +132,12 @@ pub enum Incoming {
         term: Option<Term>,
     },
     /// The link to the leader is gone, or could not be made.
-    Parted {
+    Disconnected {
         /// The leader.
         leader: String,
         /// Why.
         reason: String,
         /// Whether it is to follow another one now: then nothing is wrong.
-        has_moved: bool,
+        leader_changed: bool,
     },
 }

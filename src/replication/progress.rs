@@ -56,7 +56,7 @@ pub struct Session {
     /// Since when.
     pub since: Moment,
     /// The end the follower began with.
-    pub began: PhysicalOffset,
+    pub start_offset: PhysicalOffset,
     /// The end it has reported.
     pub acknowledged: PhysicalOffset,
     /// The term of the link, within a DLedger group.
@@ -83,17 +83,17 @@ pub struct Progress {
 
 impl Progress {
     /// A link opened.
-    pub fn opened(&mut self, id: SessionId, session: Session) {
+    pub fn on_opened(&mut self, id: SessionId, session: Session) {
         self.sessions.insert(id, session);
     }
 
     /// A link is gone.
-    pub fn closed(&mut self, id: SessionId) -> Option<Session> {
+    pub fn on_closed(&mut self, id: SessionId) -> Option<Session> {
         self.sessions.remove(&id)
     }
 
     /// A follower has everything below `end`; the caller has checked it against what was sent.
-    pub fn reported(&mut self, id: SessionId, end: PhysicalOffset) {
+    pub fn on_report(&mut self, id: SessionId, end: PhysicalOffset) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.acknowledged = session.acknowledged.max(end);
         }
@@ -106,14 +106,14 @@ impl Progress {
 
     /// The newest link of whoever speaks over this one.
     #[must_use]
-    pub fn newest_of(&self, id: SessionId) -> Option<(SessionId, &Session)> {
+    pub fn newest_session_of_replica(&self, id: SessionId) -> Option<(SessionId, &Session)> {
         let replica = self.sessions.get(&id)?.replica;
         self.sessions().filter(|(_, session)| session.replica == replica).last()
     }
 
     /// What each replica holds, the one that holds most first.
     #[must_use]
-    pub fn replicas(&self) -> Vec<PhysicalOffset> {
+    pub fn replica_offsets(&self) -> Vec<PhysicalOffset> {
         let mut replicas: BTreeMap<Replica, PhysicalOffset> = BTreeMap::new();
         for session in self.sessions.values() {
             let held = replicas.entry(session.replica).or_insert(session.acknowledged);
@@ -131,17 +131,17 @@ impl Progress {
     /// Up to where at least `replicas` followers hold the log; the leader itself is not among them. `None` when there are
     /// not that many.
     #[must_use]
-    pub fn held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
+    pub fn offset_held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
         match replicas.checked_sub(1) {
             None => Some(PhysicalOffset(i64::MAX)),
-            Some(index) => self.replicas().get(index).copied(),
+            Some(index) => self.replica_offsets().get(index).copied(),
         }
     }
 
     /// Followers less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
-    pub fn in_sync(&self, end: PhysicalOffset, gap_max: i64) -> usize {
-        self.replicas().into_iter().filter(|held| end - *held < gap_max).count()
+    pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
+        self.replica_offsets().into_iter().filter(|held| end - *held < gap_max).count()
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
             replica,
             remote: None,
             since: Moment(0),
-            began: PhysicalOffset(0),
+            start_offset: PhysicalOffset(0),
             acknowledged: PhysicalOffset(acknowledged),
             term: None,
         }
@@ -163,19 +163,19 @@ mod tests {
     fn progress(sessions: &[(u64, Replica, i64)]) -> Progress {
         let mut progress = Progress::default();
         for &(id, replica, acknowledged) in sessions {
-            progress.opened(SessionId(id), session(replica, acknowledged));
+            progress.on_opened(SessionId(id), session(replica, acknowledged));
         }
         progress
     }
 
     fn check(progress: &Progress, held: &[i64]) {
-        let found: Vec<i64> = progress.replicas().into_iter().map(|held| held.0).collect();
-        assert_eq!(found, held);
+        let actual: Vec<i64> = progress.replica_offsets().into_iter().map(|held| held.0).collect();
+        assert_eq!(actual, held);
         for (index, held) in held.iter().enumerate() {
-            assert_eq!(progress.held_by(index + 1), Some(PhysicalOffset(*held)));
+            assert_eq!(progress.offset_held_by(index + 1), Some(PhysicalOffset(*held)));
         }
-        assert_eq!(progress.held_by(held.len() + 1), None);
-        assert_eq!(progress.held_by(0), Some(PhysicalOffset(i64::MAX)));
+        assert_eq!(progress.offset_held_by(held.len() + 1), None);
+        assert_eq!(progress.offset_held_by(0), Some(PhysicalOffset(i64::MAX)));
     }
 
     #[test]
@@ -183,22 +183,22 @@ mod tests {
         let one = Replica::Broker(BrokerId(1));
         let mut progress = progress(&[(7, one, 900), (9, one, 950), (8, Replica::Broker(BrokerId(2)), 400)]);
         check(&progress, &[950, 400]);
-        progress.reported(SessionId(8), PhysicalOffset(960));
-        progress.reported(SessionId(9), PhysicalOffset(940));
-        progress.reported(SessionId(77), PhysicalOffset(999));
+        progress.on_report(SessionId(8), PhysicalOffset(960));
+        progress.on_report(SessionId(9), PhysicalOffset(940));
+        progress.on_report(SessionId(77), PhysicalOffset(999));
         check(&progress, &[960, 950]);
-        assert_eq!(progress.in_sync(PhysicalOffset(970), 20), 1);
-        progress.closed(SessionId(8));
+        assert_eq!(progress.in_sync_count(PhysicalOffset(970), 20), 1);
+        progress.on_closed(SessionId(8));
         check(&progress, &[950]);
     }
 
     #[test]
-    fn java_slaves_of_one_host_count_as_the_one_of_the_newest_link() {
+    fn java_slaves_of_one_host_count_once_by_their_newest_link() {
         let (host, other) = (IpAddr::from([10, 0, 0, 7]), IpAddr::from([10, 0, 0, 8]));
         let links = [(1, Replica::Host(host), 900), (2, Replica::Host(host), 300), (3, Replica::Host(other), 500)];
         let mut progress = progress(&links);
         check(&progress, &[500, 300]);
-        progress.opened(SessionId(4), session(Replica::Host(host), 0));
+        progress.on_opened(SessionId(4), session(Replica::Host(host), 0));
         check(&progress, &[500, 0]);
     }
 }

@@ -5,41 +5,41 @@ use crate::protocol::ids::Moment;
 /// A count that starts anew each second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
-    began: Moment,
-    running: u64,
-    last: u64,
+    window_start: Moment,
+    current: u64,
+    previous: u64,
 }
 
 impl Rate {
     /// So many bytes were carried.
     pub fn add(&mut self, now: Moment, bytes: usize) {
-        self.turn(now);
-        self.running += bytes as u64;
+        self.roll_window(now);
+        self.current += bytes as u64;
     }
 
     /// Bytes of the second that is running.
-    pub fn running(&mut self, now: Moment) -> u64 {
-        self.turn(now);
-        self.running
+    pub fn current(&mut self, now: Moment) -> u64 {
+        self.roll_window(now);
+        self.current
     }
 
     /// Bytes of the last whole second.
     pub fn per_second(&mut self, now: Moment) -> u64 {
-        self.turn(now);
-        self.last
+        self.roll_window(now);
+        self.previous
     }
 
     /// When the second that is running ends.
     #[must_use]
     pub fn next_second(&self) -> Moment {
-        self.began.plus(1_000)
+        self.window_start.plus(1_000)
     }
 
-    fn turn(&mut self, now: Moment) {
-        match now.since(self.began) {
+    fn roll_window(&mut self, now: Moment) {
+        match now.since(self.window_start) {
             0..1_000 => {}
-            1_000..2_000 => *self = Rate { began: self.next_second(), running: 0, last: self.running },
-            _ => *self = Rate { began: now, running: 0, last: 0 },
+            1_000..2_000 => *self = Rate { window_start: self.next_second(), current: 0, previous: self.current },
+            _ => *self = Rate { window_start: now, current: 0, previous: 0 },
         }
     }
 }
@@ -49,11 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_counts_when_it_is_over() {
+    fn reports_the_last_complete_second() {
         let mut rate = Rate::default();
-        let mut check = |now, bytes, last| {
+        let mut check = |now, bytes, previous| {
             rate.add(Moment(now), bytes);
-            assert_eq!(rate.per_second(Moment(now)), last, "at {now}");
+            assert_eq!(rate.per_second(Moment(now)), previous, "at {now}");
         };
         check(5_000, 10, 0);
         check(5_999, 20, 0);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::epochs::Epochs;
 use super::rate::Rate;
-use crate::protocol::ha::{Dialect, Head, Report};
+use crate::protocol::ha::{Dialect, TransferHeader, Report};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
@@ -21,11 +21,11 @@ use crate::protocol::raft::Term;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkOptions {
     /// Milliseconds after which a silent link carries a heartbeat.
-    pub heartbeat: i64,
+    pub heartbeat_millis: i64,
     /// Milliseconds after which a link that heard nothing is closed.
-    pub housekeeping: i64,
+    pub idle_timeout_millis: i64,
     /// Most bytes of one frame.
-    pub batch: usize,
+    pub batch_bytes: usize,
     /// Bytes per second, if they are limited.
     pub flow_limit: Option<u64>,
     /// Where the broker takes requests.
@@ -48,20 +48,20 @@ pub struct LogState {
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
     /// Frames of a leader that could not be appended so far.
-    pub refused: u64,
+    pub rejected_frames: u64,
     /// Counts what was heard of the leader that it follows; none when it follows nobody.
-    pub heard: Option<u64>,
+    pub leader_contacts: Option<u64>,
     /// Whether followers are let in: not by a leader that still looks for what only they have.
-    pub leads: bool,
+    pub accepts_followers: bool,
     /// The present term within a DLedger group, the master epoch under a Controller.
     pub term: Option<Term>,
     /// Under a Controller.
-    pub controlled: Option<Controlled>,
+    pub controller_mode: Option<ControllerModeState>,
 }
 
 /// What the links of a broker under a Controller have to know besides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Controlled {
+pub struct ControllerModeState {
     /// The id that the Controller has given it.
     pub id: BrokerId,
     /// Up to where consumers may see the log.
@@ -79,16 +79,16 @@ const CONFIRM_MILLIS: i64 = 10;
 
 /// Why a link is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Closed {
+pub enum LinkCloseReason {
     /// Nothing was heard for too long.
     #[error("nothing heard for {millis} ms")]
-    Silent {
+    IdleTimeout {
         /// How long.
         millis: i64,
     },
     /// A report of bytes that were never sent, or that goes back.
     #[error("it reports {reported}, between {acknowledged} and {sent} was expected")]
-    Report {
+    InvalidReport {
         /// What it says it has.
         reported: PhysicalOffset,
         /// What it said before.
@@ -101,7 +101,7 @@ pub enum Closed {
         "its log ends at {follower}, behind this one at {leader}: bytes were lost here or there; \
          empty the store of the one that is wrong"
     )]
-    Ahead {
+    FollowerAhead {
         /// The follower's end.
         follower: PhysicalOffset,
         /// This log's end.
@@ -109,7 +109,7 @@ pub enum Closed {
     },
     /// Retention deleted what the follower needs next.
     #[error("its log ends at {follower}, this one begins at {first}: empty its store, it begins anew then")]
-    Deleted {
+    FollowerTooFarBehind {
         /// The follower's end.
         follower: PhysicalOffset,
         /// This log's beginning.
@@ -117,7 +117,7 @@ pub enum Closed {
     },
     /// The leader of a DLedger group has deleted what this log needs next.
     #[error("the member's log ends at {end}, that of its leader begins at {first}: the member begins anew there")]
-    Outrun {
+    LogGap {
         /// The end of the member's log.
         end: PhysicalOffset,
         /// The leader's beginning.
@@ -125,7 +125,7 @@ pub enum Closed {
     },
     /// The leader sent another part of the log than the next.
     #[error("it sent bytes from {at}, {expected} was expected")]
-    Position {
+    UnexpectedOffset {
         /// Where the frame begins.
         at: PhysicalOffset,
         /// The end of this log.
@@ -133,7 +133,7 @@ pub enum Closed {
     },
     /// A Java leader has nothing where this log has bytes.
     #[error("it has no byte at {at}, where this log has some")]
-    Shorter {
+    LeaderLogShorter {
         /// Where it was asked.
         at: PhysicalOffset,
     },
@@ -141,13 +141,13 @@ pub enum Closed {
     #[error(
         "the logs have no epoch in common: empty the store of the slave; a member of a DLedger group is taken out of it and added again"
     )]
-    NoAgreement,
+    NoCommonEpoch,
     /// This side could not append what came.
     #[error("the log did not take what came, see the log")]
-    Refused,
+    AppendRejected,
     /// The link is of another term than this member or the other one, or of a leader that leads no more.
-    #[error("{}", terms(*.link, *.now))]
-    Term {
+    #[error("{}", describe_term_mismatch(*.link, *.now))]
+    TermMismatch {
         /// The term of the link.
         link: Option<Term>,
         /// The present one, or what the other side says.
@@ -155,11 +155,11 @@ pub enum Closed {
     },
 }
 
-fn terms(link: Option<Term>, now: Option<Term>) -> String {
-    let shown = |term: Option<Term>| term.map_or_else(|| "no term".to_owned(), |term| format!("term {term}"));
+fn describe_term_mismatch(link: Option<Term>, now: Option<Term>) -> String {
+    let describe = |term: Option<Term>| term.map_or_else(|| "no term".to_owned(), |term| format!("term {term}"));
     match link == now {
         true => "the broker that was asked does not lead".to_owned(),
-        false => format!("the link is of {}, it is {} now", shown(link), shown(now)),
+        false => format!("the link is of {}, it is {} now", describe(link), describe(now)),
     }
 }
 
@@ -199,7 +199,7 @@ pub struct Sender {
     next: Option<PhysicalOffset>,
     acknowledged: PhysicalOffset,
     last_sent: Moment,
-    last_heard: Moment,
+    last_received: Moment,
     rate: Rate,
     /// What the follower was last told to be confirmed, and when.
     confirmed: (PhysicalOffset, Moment),
@@ -216,7 +216,7 @@ impl Sender {
             next: None,
             acknowledged: PhysicalOffset(0),
             last_sent: now,
-            last_heard: now,
+            last_received: now,
             rate: Rate::default(),
             confirmed: (PhysicalOffset(0), now),
         }
@@ -231,39 +231,39 @@ impl Sender {
     /// When the follower's silence ends the link.
     #[must_use]
     pub fn deadline(&self) -> Moment {
-        self.last_heard.plus(self.options.housekeeping)
+        self.last_received.plus(self.options.idle_timeout_millis)
     }
 
     /// A report came; returns up to where the follower holds the log.
     ///
     /// # Errors
     /// Why the link must be closed.
-    pub fn reported(&mut self, now: Moment, report: Report, log: &LogState) -> Result<PhysicalOffset, Closed> {
+    pub fn on_report(&mut self, now: Moment, report: Report, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
         self.check_term(log)?;
-        self.last_heard = now;
+        self.last_received = now;
         let end = report.end;
         if let Some(sent) = self.next {
             if end < self.acknowledged || end > sent {
-                return Err(Closed::Report { reported: end, acknowledged: self.acknowledged, sent });
+                return Err(LinkCloseReason::InvalidReport { reported: end, acknowledged: self.acknowledged, sent });
             }
             self.acknowledged = end;
             return Ok(end);
         }
-        self.next = Some(self.begin(end, log)?);
+        self.next = Some(self.start_offset(end, log)?);
         self.acknowledged = end;
         Ok(end)
     }
 
     /// A leader that was deposed lets go of its followers, and one that leads again in another term agrees with them anew.
-    fn check_term(&self, log: &LogState) -> Result<(), Closed> {
-        let is_deposed = self.term.is_some() && !log.leads;
+    fn check_term(&self, log: &LogState) -> Result<(), LinkCloseReason> {
+        let is_deposed = self.term.is_some() && !log.accepts_followers;
         match is_deposed || log.term != self.term {
-            true => Err(Closed::Term { link: self.term, now: log.term }),
+            true => Err(LinkCloseReason::TermMismatch { link: self.term, now: log.term }),
             false => Ok(()),
         }
     }
 
-    fn begin(&self, end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, Closed> {
+    fn start_offset(&self, end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
         if end.0 == 0 {
             // Java sends an empty slave only the newest file; one of ours gets all there is.
             return Ok(match self.dialect {
@@ -272,14 +272,14 @@ impl Sender {
             });
         }
         if end > log.end || end.0 < 0 {
-            return Err(Closed::Ahead { follower: end, leader: log.end });
+            return Err(LinkCloseReason::FollowerAhead { follower: end, leader: log.end });
         }
         // A member learns from that where it has to begin anew; an older release ends the link.
         if end < log.first && self.term.is_some() {
             return Ok(log.first);
         }
         if end < log.first {
-            return Err(Closed::Deleted { follower: end, first: log.first });
+            return Err(LinkCloseReason::FollowerTooFarBehind { follower: end, first: log.first });
         }
         Ok(end)
     }
@@ -288,37 +288,37 @@ impl Sender {
     ///
     /// # Errors
     /// Why the link must be closed.
-    pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, Closed> {
+    pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         self.check_term(log)?;
-        let silent = now.since(self.last_heard);
-        if silent >= self.options.housekeeping {
-            return Err(Closed::Silent { millis: silent });
+        let idle_millis = now.since(self.last_received);
+        if idle_millis >= self.options.idle_timeout_millis {
+            return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
         }
         let deadline = self.deadline();
         let Some(next) = self.next else { return Ok(Step::Wait { until: deadline }) };
         if next < log.first {
             return Err(match self.term {
-                Some(_) => Closed::Outrun { end: next, first: log.first },
-                None => Closed::Deleted { follower: next, first: log.first },
+                Some(_) => LinkCloseReason::LogGap { end: next, first: log.first },
+                None => LinkCloseReason::FollowerTooFarBehind { follower: next, first: log.first },
             });
         }
         if next > log.end {
-            return Err(Closed::Ahead { follower: next, leader: log.end });
+            return Err(LinkCloseReason::FollowerAhead { follower: next, leader: log.end });
         }
         let epoch = log.epochs.number_at(next).unwrap_or(0);
-        let allowed = self.allowed(now);
+        let allowed = self.flow_allowance(now);
         if next < log.end && allowed > 0 {
             let epoch_end = log.epochs.end_after(next).unwrap_or(log.end).min(log.end);
             let file_end = next.0 - next.0 % log.segment_bytes + log.segment_bytes;
             let available = usize::try_from(epoch_end.0.min(file_end) - next.0).unwrap_or(0);
-            return Ok(Step::Send { epoch, at: next, max: available.min(allowed).min(self.options.batch) });
+            return Ok(Step::Send { epoch, at: next, max: available.min(allowed).min(self.options.batch_bytes) });
         }
-        let heartbeat = self.last_sent.plus(self.options.heartbeat);
+        let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
         if now >= heartbeat || now < self.last_sent {
             return Ok(Step::Heartbeat { epoch, at: next });
         }
         let mut until = heartbeat.min(deadline);
-        if self.unconfirmed(log).is_some() {
+        if self.pending_confirm_offset(log).is_some() {
             until = until.min(self.confirmed.1.plus(CONFIRM_MILLIS));
         }
         if next < log.end {
@@ -328,26 +328,26 @@ impl Sender {
     }
 
     /// What is confirmed of the bytes that were sent, if the follower does not know yet.
-    fn unconfirmed(&self, log: &LogState) -> Option<PhysicalOffset> {
-        let end = log.controlled?.confirmed.min(self.next?);
+    fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
+        let end = log.controller_mode?.confirmed.min(self.next?);
         (log.term == self.term && end > self.confirmed.0).then_some(end)
     }
 
     /// The frame that tells it, if that goes out now.
-    pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<Head> {
-        let end = self.unconfirmed(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_MILLIS)?;
+    pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
+        let end = self.pending_confirm_offset(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_MILLIS)?;
         self.confirmed = (end, now);
-        Some(Head::confirming(end))
+        Some(TransferHeader::confirming(end))
     }
 
     /// Bytes that may go out in the second that is running.
-    fn allowed(&mut self, now: Moment) -> usize {
+    fn flow_allowance(&mut self, now: Moment) -> usize {
         let Some(limit) = self.options.flow_limit else { return usize::MAX };
-        usize::try_from(limit.saturating_sub(self.rate.running(now))).unwrap_or(usize::MAX)
+        usize::try_from(limit.saturating_sub(self.rate.current(now))).unwrap_or(usize::MAX)
     }
 
     /// A frame with so many bytes goes out; a heartbeat has none.
-    pub fn sent(&mut self, now: Moment, bytes: usize) {
+    pub fn on_sent(&mut self, now: Moment, bytes: usize) {
         self.last_sent = now;
         self.rate.add(now, bytes);
         if let Some(next) = &mut self.next {
@@ -362,7 +362,7 @@ mod tests {
     use crate::protocol::ha::Epoch;
 
     const OPTIONS: LinkOptions =
-        LinkOptions { heartbeat: 5_000, housekeeping: 20_000, batch: 100, flow_limit: None, port: 10_921 };
+        LinkOptions { heartbeat_millis: 5_000, idle_timeout_millis: 20_000, batch_bytes: 100, flow_limit: None, port: 10_921 };
 
     fn log(first: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
@@ -373,11 +373,11 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new([epoch(1, 0), epoch(3, 2_150)])),
             epochs_saved: true,
-            refused: 0,
-            heard: None,
-            leads: true,
+            rejected_frames: 0,
+            leader_contacts: None,
+            accepts_followers: true,
             term: None,
-            controlled: None,
+            controller_mode: None,
         }
     }
 
@@ -389,32 +389,32 @@ mod tests {
         Step::Send { epoch, at: PhysicalOffset(at), max }
     }
 
-    fn check_begin(dialect: Dialect, end: i64, expected: Result<i64, Closed>) {
+    fn check_start_offset(dialect: Dialect, end: i64, expected: Result<i64, LinkCloseReason>) {
         let mut sender = Sender::new(OPTIONS, dialect, None, Moment(0));
-        let begun = sender.reported(Moment(0), report(end), &log(1_000, 2_300));
-        let got = begun.map(|_| sender.next().map_or(-1, |next| next.0));
-        assert_eq!(got, expected, "{dialect:?} {end}");
+        let result = sender.on_report(Moment(0), report(end), &log(1_000, 2_300));
+        let actual = result.map(|_| sender.next().map_or(-1, |next| next.0));
+        assert_eq!(actual, expected, "{dialect:?} {end}");
     }
 
     #[test]
-    fn a_link_begins_where_the_follower_ends() {
+    fn replication_starts_at_the_followers_end_offset() {
         let (first, leader) = (PhysicalOffset(1_000), PhysicalOffset(2_300));
-        check_begin(Dialect::Java, 1_500, Ok(1_500));
-        check_begin(Dialect::Java, 0, Ok(2_000));
-        check_begin(Dialect::Ours, 0, Ok(1_000));
-        check_begin(Dialect::Ours, 2_300, Ok(2_300));
-        check_begin(Dialect::Java, 999, Err(Closed::Deleted { follower: PhysicalOffset(999), first }));
+        check_start_offset(Dialect::Java, 1_500, Ok(1_500));
+        check_start_offset(Dialect::Java, 0, Ok(2_000));
+        check_start_offset(Dialect::Ours, 0, Ok(1_000));
+        check_start_offset(Dialect::Ours, 2_300, Ok(2_300));
+        check_start_offset(Dialect::Java, 999, Err(LinkCloseReason::FollowerTooFarBehind { follower: PhysicalOffset(999), first }));
         for end in [2_301, i64::MAX, i64::from_be_bytes(*b"GET / HT")] {
-            check_begin(Dialect::Java, end, Err(Closed::Ahead { follower: PhysicalOffset(end), leader }));
+            check_start_offset(Dialect::Java, end, Err(LinkCloseReason::FollowerAhead { follower: PhysicalOffset(end), leader }));
         }
     }
 
     #[test]
-    fn frames_end_with_their_batch_their_epoch_and_their_file() {
+    fn frames_stop_at_batch_epoch_and_file_boundaries() {
         let mut sender = Sender::new(OPTIONS, Dialect::Ours, None, Moment(0));
         let log = log(1_000, 2_300);
         assert_eq!(sender.step(Moment(0), &log), Ok(Step::Wait { until: Moment(20_000) }));
-        assert_eq!(sender.reported(Moment(0), report(1_880), &log), Ok(PhysicalOffset(1_880)));
+        assert_eq!(sender.on_report(Moment(0), report(1_880), &log), Ok(PhysicalOffset(1_880)));
         for (step, bytes) in [
             (send(1, 1_880, 100), 100),
             (send(1, 1_980, 20), 20),
@@ -424,41 +424,41 @@ mod tests {
             (send(3, 2_250, 50), 50),
         ] {
             assert_eq!(sender.step(Moment(1), &log), Ok(step));
-            sender.sent(Moment(1), bytes);
+            sender.on_sent(Moment(1), bytes);
         }
         assert_eq!(sender.step(Moment(1), &log), Ok(Step::Wait { until: Moment(5_001) }));
         assert_eq!(sender.step(Moment(5_001), &log), Ok(Step::Heartbeat { epoch: 3, at: PhysicalOffset(2_300) }));
-        sender.sent(Moment(5_001), 0);
+        sender.on_sent(Moment(5_001), 0);
         assert_eq!(sender.step(Moment(5_001), &log), Ok(Step::Wait { until: Moment(10_001) }));
-        assert_eq!(sender.step(Moment(20_000), &log), Err(Closed::Silent { millis: 20_000 }));
+        assert_eq!(sender.step(Moment(20_000), &log), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
     }
 
     #[test]
-    fn nonsense_acknowledges_nothing() {
+    fn an_invalid_report_closes_the_link() {
         let log = log(1_000, 2_300);
-        for nonsense in [1_899, 1_951, 2_300, -1, i64::MIN] {
+        for invalid in [1_899, 1_951, 2_300, -1, i64::MIN] {
             let mut sender = Sender::new(OPTIONS, Dialect::Java, None, Moment(0));
-            sender.reported(Moment(0), report(1_880), &log).unwrap();
-            sender.sent(Moment(0), 70);
-            assert_eq!(sender.reported(Moment(1), report(1_900), &log), Ok(PhysicalOffset(1_900)));
-            let expected = Closed::Report {
-                reported: PhysicalOffset(nonsense),
+            sender.on_report(Moment(0), report(1_880), &log).unwrap();
+            sender.on_sent(Moment(0), 70);
+            assert_eq!(sender.on_report(Moment(1), report(1_900), &log), Ok(PhysicalOffset(1_900)));
+            let expected = LinkCloseReason::InvalidReport {
+                reported: PhysicalOffset(invalid),
                 acknowledged: PhysicalOffset(1_900),
                 sent: PhysicalOffset(1_950),
             };
-            assert_eq!(sender.reported(Moment(1), report(nonsense), &log), Err(expected));
+            assert_eq!(sender.on_report(Moment(1), report(invalid), &log), Err(expected));
         }
     }
 
     #[test]
-    fn a_link_of_a_group_ends_with_its_term() {
-        let check = |leads: bool, now: i32, expected: Result<(), Closed>| {
+    fn a_dledger_link_closes_when_the_term_changes() {
+        let check = |accepts_followers: bool, now: i32, expected: Result<(), LinkCloseReason>| {
             let mut sender = Sender::new(OPTIONS, Dialect::Ours, Some(Term(3)), Moment(0));
-            let log = LogState { leads, term: Some(Term(now)), ..log(1_000, 2_300) };
+            let log = LogState { accepts_followers, term: Some(Term(now)), ..log(1_000, 2_300) };
             assert_eq!(sender.step(Moment(0), &log).map(drop), expected);
-            assert_eq!(sender.reported(Moment(0), report(1_880), &log).map(drop), expected);
+            assert_eq!(sender.on_report(Moment(0), report(1_880), &log).map(drop), expected);
         };
-        let ended = |now| Err(Closed::Term { link: Some(Term(3)), now: Some(Term(now)) });
+        let ended = |now| Err(LinkCloseReason::TermMismatch { link: Some(Term(3)), now: Some(Term(now)) });
         check(true, 3, Ok(()));
         check(false, 3, ended(3));
         check(true, 4, ended(4));
@@ -469,11 +469,11 @@ mod tests {
         let options = LinkOptions { flow_limit: Some(150), ..OPTIONS };
         let mut sender = Sender::new(options, Dialect::Ours, None, Moment(0));
         let log = log(0, 900);
-        sender.reported(Moment(0), report(100), &log).unwrap();
+        sender.on_report(Moment(0), report(100), &log).unwrap();
         assert_eq!(sender.step(Moment(10), &log), Ok(send(1, 100, 100)));
-        sender.sent(Moment(10), 100);
+        sender.on_sent(Moment(10), 100);
         assert_eq!(sender.step(Moment(10), &log), Ok(send(1, 200, 50)));
-        sender.sent(Moment(10), 50);
+        sender.on_sent(Moment(10), 50);
         assert_eq!(sender.step(Moment(20), &log), Ok(Step::Wait { until: Moment(1_000) }));
         assert_eq!(sender.step(Moment(1_000), &log), Ok(send(1, 250, 100)));
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::files::owner::Foreign;
+use super::files::owner::ForeignStore;
 use crate::env::is_disk_full;
 use crate::protocol::ids::PhysicalOffset;
 
@@ -12,7 +12,7 @@ use crate::protocol::ids::PhysicalOffset;
 pub enum Error {
     /// The timer log is not as it was written.
     #[error("{} is damaged or missing", path.display())]
-    TimerLogDamaged {
+    TimerLogCorrupt {
         /// Its file.
         path: PathBuf,
     },
@@ -36,7 +36,7 @@ pub enum Error {
     },
     /// The folder is another broker's.
     #[error("{0}")]
-    Foreign(Box<Foreign>),
+    ForeignStore(Box<ForeignStore>),
     /// A file has not the configured length.
     #[error(
         "{} has {actual} bytes, configured are {expected} ({key}); set {key} to what the store was written with, \
@@ -59,7 +59,7 @@ pub enum Error {
          broker of this name has the log: touch {}. If this one is to begin empty: remove {} and {} too",
         log.display(), queues.display(), checkpoint.display(), give_way.display(), queues.display(), checkpoint.display()
     )]
-    NoLog {
+    MissingCommitLog {
         /// Where it should be.
         log: PathBuf,
         /// The folder of the queues.
@@ -71,7 +71,7 @@ pub enum Error {
     },
     /// Too much was set aside and not looked at.
     #[error("{} holds {kept} logs that were set aside: look at them and remove those that nobody needs", path.display())]
-    SetAsideFull {
+    QuarantineFull {
         /// Their folder.
         path: PathBuf,
         /// How many there are.
@@ -165,7 +165,7 @@ pub enum AppendError {
     NotFollowing,
     /// The end of the log is being moved, or a file of it is being made.
     #[error("the end of the log is being prepared, try again")]
-    Changing,
+    Busy,
     /// A master's bytes do not go on where the copy ends.
     #[error(
         "the master sends from {at}, but the copy ends at {end}: ask it for the bytes from there, or cut the copy back"
@@ -180,7 +180,7 @@ pub enum AppendError {
     #[error(
         "the log holds {first} to {end}, it cannot be cut back to {to}: give this broker an empty store to copy anew"
     )]
-    CutOutside {
+    TruncateOutOfRange {
         /// Where it should be cut.
         to: PhysicalOffset,
         /// Its beginning.
@@ -193,7 +193,7 @@ pub enum AppendError {
         "the log would be cut back to {to}, but its group has committed everything below {committed}: one of the members has lost \
          committed messages; this one keeps them and stops"
     )]
-    CutCommitted {
+    TruncateBelowCommitted {
         /// Where it should be cut.
         to: PhysicalOffset,
         /// What is committed.
@@ -212,7 +212,7 @@ pub enum AppendError {
     },
     /// A master's bytes are not the records of their position.
     #[error("what the master sent for position {position} is no record: {reason}")]
-    Damaged {
+    Corrupt {
         /// Start of the bad record.
         position: PhysicalOffset,
         /// What is wrong with it.
@@ -242,7 +242,7 @@ pub enum TopicError {
 /// Why a read gave nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The device would be needed: ask again with [`super::Patience::MayBlock`] where waiting is allowed.
+    /// The device would be needed: ask again with [`super::Patience::Blocking`] where waiting is allowed.
     #[error("the bytes are not in memory")]
     WouldBlock,
     /// The read failed.

@@ -6,26 +6,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::commit_log::durable_offset;
-use super::commit_log::segments::Patience;
-use super::consume_queue::next_offsets::{self, Numbered};
-use super::consume_queue::queue::{Queue, TailsDue};
+use super::commit_log::segments::ReadMode;
+use super::consume_queue::next_offsets::{self, NextOffsets};
+use super::consume_queue::queue::{Queue, TailSelection};
 use super::consume_queue::table::QueueFile;
 use super::error::{Error, ReadError};
 use super::index;
 use super::recovery::checkpoint::Checkpoint;
 use super::replica::quarantine;
-use super::replica::truncate::{self, CutDone};
-use super::retention::disk_usage::{Survey, SurveyStart, survey};
+use super::replica::truncate::{self, TruncationResult};
+use super::retention::disk_usage::{DiskReport, DiskCheckInput, check_disk};
 use super::retention::reserve;
 use super::shared::Shared;
-use super::timers::{Step, Stepped};
+use super::timers::{TimerStep, TimerStepResult};
 use crate::env::{DeviceId, Disk, File, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::commit_log::append::Chunk;
 
 /// More queue files than this are made durable by one sync of the file system instead of one each.
-const FILES_SYNCED_ONE_BY_ONE: usize = 64;
+const INDIVIDUAL_FSYNCS_MAX: usize = 64;
 
 /// One piece of work. Jobs of one store may run at the same time and end in any order.
 #[must_use]
@@ -38,14 +38,14 @@ pub struct Job {
 /// The result of a [`Job`].
 #[must_use]
 pub struct JobDone {
-    pub(super) done: Done,
+    pub(super) result: WorkResult,
 }
 
 impl JobDone {
     /// Whether retention decides with it which files go.
     #[must_use]
-    pub fn is_survey(&self) -> bool {
-        matches!(self.done, Done::Survey(_))
+    pub fn is_disk_check(&self) -> bool {
+        matches!(self.result, WorkResult::CheckDisk(_))
     }
 }
 
@@ -55,48 +55,48 @@ pub(super) enum Work {
         from: PhysicalOffset,
         to: PhysicalOffset,
         /// It is to be written down.
-        noted: bool,
+        saves_durable: bool,
     },
     /// Make a file of the log before it is needed.
     CreateSegment { base: i64 },
     /// Have the kernel find pages for what will be written soon.
-    TakeMemory { file: Arc<dyn File>, range: Range<u64> },
+    Prefault { file: Arc<dyn File>, range: Range<u64> },
     /// Bring memory into the queue and index files.
     WriteTails(WriteTails),
     /// Read the log again for dispatch: memory had no room to keep it.
     ReadBack { from: PhysicalOffset, to: PhysicalOffset, len: usize },
     /// Look at ages of files and space of the disk.
-    Survey(SurveyStart),
+    CheckDisk(DiskCheckInput),
     /// Delete the oldest log files, and what points into them.
-    Delete { segments: Vec<i64>, first: PhysicalOffset },
+    DeleteSegments { segments: Vec<i64>, log_start: PhysicalOffset },
     /// Delete what points into log files that are gone.
-    CleanQueues { first: PhysicalOffset },
+    CleanQueues { log_start: PhysicalOffset },
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
     /// Write down where queues end as another broker says, whose log had gone so far.
-    KeepEnds { position: PhysicalOffset },
+    SaveQueueEnds { position: PhysicalOffset },
     /// Look through records that are not dispatched for the numbers of their queues.
-    Count { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
+    ScanNextOffsets { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
     /// Copy the end of the log before it is cut.
-    SetAside { from: PhysicalOffset, folder: PathBuf },
+    Quarantine { from: PhysicalOffset, dir: PathBuf },
     /// Cut the end of the log back.
-    CutBack { to: PhysicalOffset, checkpoint: Checkpoint },
+    Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
     /// A step of the timer wheel.
-    Wheel(Box<Step>),
+    TimerStep(Box<TimerStep>),
     /// The last job.
     Stop(Stop),
 }
 
 pub(super) struct WriteTails {
     /// Which queues' units; none at all when the store has failed, or only keys are to be written.
-    pub(super) queues: Option<TailsDue>,
+    pub(super) queues: Option<TailSelection>,
     /// The gathered keys are to be written too: the name for a new index file, should one be needed.
     pub(super) index_name: Option<u64>,
-    pub(super) settle: Option<Settle>,
+    pub(super) checkpoint_work: Option<CheckpointWork>,
 }
 
 /// Sync of everything that was written before, then the checkpoint.
-pub(super) struct Settle {
+pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
     /// Queues whose files are to be freed of units that are gone.
@@ -106,29 +106,29 @@ pub(super) struct Settle {
 }
 
 pub(super) struct Stop {
-    pub(super) sync: (PhysicalOffset, PhysicalOffset),
+    pub(super) sync_range: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
-    pub(super) wheel: Option<Box<Step>>,
+    pub(super) wheel: Option<Box<TimerStep>>,
     /// All that was written is in the queues: the next start needs no recovery.
-    pub(super) clean: bool,
+    pub(super) is_clean: bool,
     pub(super) lock: Option<Box<dyn LockGuard>>,
 }
 
-pub(super) enum Done {
+pub(super) enum WorkResult {
     SyncLog(Result<(), Error>),
     CreateSegment(Result<i64, Error>),
-    TakeMemory,
+    Prefault,
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
-    Survey(Result<Survey, Error>),
-    Delete { deleted: usize, result: Result<(), Error> },
+    CheckDisk(Result<DiskReport, Error>),
+    DeleteSegments { deleted: usize, result: Result<(), Error> },
     CleanQueues(Result<(), Error>),
     DeleteTopics((Checkpoint, Result<(), Error>)),
-    KeepEnds(Result<PhysicalOffset, Error>),
-    Count(Result<Numbered, Error>),
-    SetAside(Result<(), Error>),
-    CutBack(Result<CutDone, Error>),
-    Wheel(Box<Stepped>),
+    SaveQueueEnds(Result<PhysicalOffset, Error>),
+    ScanNextOffsets(Result<NextOffsets, Error>),
+    Quarantine(Result<(), Error>),
+    Truncate(Result<TruncationResult, Error>),
+    TimerStep(Box<TimerStepResult>),
     Stop(Result<(), Error>),
 }
 
@@ -138,14 +138,14 @@ pub(super) struct TailsWritten {
     pub(super) units: usize,
     /// Files that were written and are not synced yet.
     pub(super) files: Vec<QueueFile>,
-    pub(super) index: Option<index::Written>,
+    pub(super) index: Option<index::IndexWriteResult>,
     /// The checkpoint that is on disk now.
-    pub(super) settled: Option<Checkpoint>,
+    pub(super) saved_checkpoint: Option<Checkpoint>,
     pub(super) failure: Option<Error>,
 }
 
 impl Job {
-    /// The device whose sync this job is. One sync of it stands for such jobs of several brokers: [`Job::synced`].
+    /// The device whose sync this job is. One sync of it stands for such jobs of several brokers: [`Job::complete_as_synced`].
     #[must_use]
     pub fn device(&self) -> Option<DeviceId> {
         self.device
@@ -157,68 +157,68 @@ impl Job {
         match self.work {
             Work::SyncLog { .. } => "sync log",
             Work::CreateSegment { .. } => "create log file",
-            Work::TakeMemory { .. } => "take memory for log",
+            Work::Prefault { .. } => "take memory for log",
             Work::WriteTails(_) => "write queues",
             Work::ReadBack { .. } => "read log",
-            Work::Survey(_) => "survey disk",
-            Work::Delete { .. } => "delete files",
+            Work::CheckDisk(_) => "survey disk",
+            Work::DeleteSegments { .. } => "delete files",
             Work::CleanQueues { .. } => "clean queues",
             Work::DeleteTopics { .. } => "delete topics",
-            Work::KeepEnds { .. } => "keep ends of queues",
-            Work::Count { .. } => "count queues",
-            Work::SetAside { .. } => "set log aside",
-            Work::CutBack { .. } => "cut log back",
-            Work::Wheel(_) => "turn timer wheel",
+            Work::SaveQueueEnds { .. } => "keep ends of queues",
+            Work::ScanNextOffsets { .. } => "count queues",
+            Work::Quarantine { .. } => "set log aside",
+            Work::Truncate { .. } => "cut log back",
+            Work::TimerStep(_) => "turn timer wheel",
             Work::Stop(_) => "stop",
         }
     }
 
     /// The result of a job with a [`Job::device`], all of which was synced since the job was made.
-    pub fn synced(self) -> JobDone {
+    pub fn complete_as_synced(self) -> JobDone {
         assert!(self.device.is_some(), "a sync of the device does not {}", self.name());
-        JobDone { done: Done::SyncLog(Ok(())) }
+        JobDone { result: WorkResult::SyncLog(Ok(())) }
     }
 
     /// Does the work; may block for long.
     pub fn run(self, disk: &dyn Disk) -> JobDone {
         let shared = self.shared.as_ref();
         let done = match self.work {
-            Work::SyncLog { from, to, noted } => {
+            Work::SyncLog { from, to, saves_durable } => {
                 let synced = sync_log(shared, from, to);
                 let path = durable_offset::path(&shared.options.store);
-                Done::SyncLog(synced.and_then(|()| if noted { durable_offset::note(disk, &path, to) } else { Ok(()) }))
+                WorkResult::SyncLog(synced.and_then(|()| if saves_durable { durable_offset::save(disk, &path, to) } else { Ok(()) }))
             }
-            Work::CreateSegment { base } => Done::CreateSegment(shared.log.create(base).map(|_| base)),
-            Work::TakeMemory { file, range } => {
-                file.will_write(range);
-                Done::TakeMemory
+            Work::CreateSegment { base } => WorkResult::CreateSegment(shared.log.create(base).map(|_| base)),
+            Work::Prefault { file, range } => {
+                file.prefault(range);
+                WorkResult::Prefault
             }
-            Work::WriteTails(tails) => Done::WriteTails(tails.run(shared, disk)),
-            Work::ReadBack { from, to, len } => Done::ReadBack(read_back(shared, from, to, len)),
-            Work::Survey(start) => {
-                shared.queues.told.save_expired(disk, &shared.queues, None);
-                Done::Survey(survey(shared, disk, start))
+            Work::WriteTails(tails) => WorkResult::WriteTails(tails.run(shared, disk)),
+            Work::ReadBack { from, to, len } => WorkResult::ReadBack(read_back(shared, from, to, len)),
+            Work::CheckDisk(start) => {
+                shared.queues.ends_file.save_expired(disk, &shared.queues, None);
+                WorkResult::CheckDisk(check_disk(shared, disk, start))
             }
-            Work::Delete { segments, first } => {
+            Work::DeleteSegments { segments, log_start } => {
                 let mut deleted = 0;
-                let result = delete(shared, disk, &segments, first, &mut deleted);
-                Done::Delete { deleted, result }
+                let result = delete_segments(shared, disk, &segments, log_start, &mut deleted);
+                WorkResult::DeleteSegments { deleted, result }
             }
-            Work::CleanQueues { first } => Done::CleanQueues(clean_queues(shared, disk, first)),
+            Work::CleanQueues { log_start } => WorkResult::CleanQueues(clean_queues(shared, disk, log_start)),
             Work::DeleteTopics { topics, mut checkpoint } => {
                 let result = delete_topics(shared, disk, &topics, &mut checkpoint);
-                Done::DeleteTopics((checkpoint, result))
+                WorkResult::DeleteTopics((checkpoint, result))
             }
-            Work::KeepEnds { position } => {
-                Done::KeepEnds(shared.queues.told.save(disk, &shared.queues).map(|()| position))
+            Work::SaveQueueEnds { position } => {
+                WorkResult::SaveQueueEnds(shared.queues.ends_file.save(disk, &shared.queues).map(|()| position))
             }
-            Work::Count { from, to, deleted } => Done::Count(next_offsets::count(shared, from, to, &deleted)),
-            Work::SetAside { from, folder } => Done::SetAside(quarantine::keep(shared, disk, from, &folder)),
-            Work::CutBack { to, checkpoint } => Done::CutBack(truncate::cut_back(shared, disk, to, checkpoint)),
-            Work::Wheel(step) => Done::Wheel(Box::new(step.run(disk))),
-            Work::Stop(stop) => Done::Stop(stop.run(shared, disk)),
+            Work::ScanNextOffsets { from, to, deleted } => WorkResult::ScanNextOffsets(next_offsets::scan_next_offsets(shared, from, to, &deleted)),
+            Work::Quarantine { from, dir } => WorkResult::Quarantine(quarantine::quarantine_tail(shared, disk, from, &dir)),
+            Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate::truncate(shared, disk, to, checkpoint)),
+            Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(disk))),
+            Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
         };
-        JobDone { done }
+        JobDone { result: done }
     }
 }
 
@@ -234,46 +234,46 @@ pub(super) fn sync_log(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset
 
 impl WriteTails {
     pub(super) fn run(self, shared: &Shared, disk: &dyn Disk) -> TailsWritten {
-        let mut written = TailsWritten { units: 0, files: Vec::new(), index: None, settled: None, failure: None };
+        let mut written = TailsWritten { units: 0, files: Vec::new(), index: None, saved_checkpoint: None, failure: None };
         written.failure = self.try_run(shared, disk, &mut written).err();
         written
     }
 
     fn try_run(self, shared: &Shared, disk: &dyn Disk, written: &mut TailsWritten) -> Result<(), Error> {
-        if let Some(due) = self.queues {
-            write_queues(shared, disk, due, written)?;
+        if let Some(selection) = self.queues {
+            write_queues(shared, disk, selection, written)?;
         }
         if let Some(name) = self.index_name
-            && shared.index.pending() > 0
+            && shared.index.pending_count() > 0
         {
             written.index = Some(shared.index.write(disk, name)?);
         }
-        let Some(mut settle) = self.settle else { return Ok(()) };
-        settle.queue_files.extend(written.files.iter().cloned());
-        settle.index_files.extend(written.index.iter().flat_map(|index| index.touched.iter().copied()));
-        written.settled = Some(settle.run(shared, disk, written.index.as_ref())?);
+        let Some(mut checkpoint_work) = self.checkpoint_work else { return Ok(()) };
+        checkpoint_work.queue_files.extend(written.files.iter().cloned());
+        checkpoint_work.index_files.extend(written.index.iter().flat_map(|index| index.written_files.iter().copied()));
+        written.saved_checkpoint = Some(checkpoint_work.run(shared, disk, written.index.as_ref())?);
         written.files = Vec::new();
         Ok(())
     }
 }
 
 /// The units leave memory here and not in the owner's task, which forty thousand queues would hold up.
-fn write_queues(shared: &Shared, disk: &dyn Disk, due: TailsDue, written: &mut TailsWritten) -> Result<(), Error> {
-    let queues = shared.queues.take_due(due);
+fn write_queues(shared: &Shared, disk: &dyn Disk, selection: TailSelection, written: &mut TailsWritten) -> Result<(), Error> {
+    let queues = shared.queues.take_write_list(selection);
     for (index, queue) in queues.iter().enumerate() {
-        if shared.queues.is_doomed(&queue.topic) {
-            shared.queues.list(queue, queue.mark_again(due));
+        if shared.queues.is_pending_deletion(&queue.topic) {
+            shared.queues.add_to_write_lists(queue, queue.relist(selection));
             continue;
         }
-        let Some(write) = queue.unwritten(due) else { continue };
+        let Some(write) = queue.prepare_write(selection) else { continue };
         match shared.queues.write(disk, &write) {
             Ok(files) => {
-                written.units += queue.written(&write, files.first().map_or(0, |file| file.unit));
+                written.units += queue.complete_write(&write, files.first().map_or(0, |file| file.first_unit));
                 written.files.extend(files.into_iter().map(|file| QueueFile { queue: Arc::clone(queue), file }));
             }
             Err(error) => {
                 // Those behind it were taken from the list, too.
-                queues[index..].iter().for_each(|queue| shared.queues.list(queue, queue.mark_again(due)));
+                queues[index..].iter().for_each(|queue| shared.queues.add_to_write_lists(queue, queue.relist(selection)));
                 return Err(error);
             }
         }
@@ -281,59 +281,59 @@ fn write_queues(shared: &Shared, disk: &dyn Disk, due: TailsDue, written: &mut T
     Ok(())
 }
 
-impl Settle {
-    fn run(mut self, shared: &Shared, disk: &dyn Disk, index: Option<&index::Written>) -> Result<Checkpoint, Error> {
-        let id = |written: &QueueFile| (written.queue.serial, written.file.unit);
-        shared.keep_deletions(disk)?;
+impl CheckpointWork {
+    fn run(mut self, shared: &Shared, disk: &dyn Disk, index: Option<&index::IndexWriteResult>) -> Result<Checkpoint, Error> {
+        let id = |written: &QueueFile| (written.queue.serial, written.file.first_unit);
+        shared.persist_deletions(disk)?;
         for queue in &self.shortened {
             shared.queues.trim(disk, queue)?;
         }
-        self.queue_files.retain(|written| written.queue.uses_file(written.file.unit));
+        self.queue_files.retain(|written| written.queue.uses_file(written.file.first_unit));
         // Of two entries for one file the one that knows it to be new comes first.
         self.queue_files.sort_by_key(|written| (id(written), !written.file.is_new));
         self.queue_files.dedup_by_key(|written| id(written));
         self.index_files.sort();
         self.index_files.dedup();
-        if self.queue_files.len() > FILES_SYNCED_ONE_BY_ONE {
+        if self.queue_files.len() > INDIVIDUAL_FSYNCS_MAX {
             let root = &shared.options.store.root;
             shared.volume.sync().map_err(Error::io("sync the file system of", root))?;
             // This empties the device's cache on file systems whose own sync does not.
-            shared.queues.sync(&self.queue_files[0].queue, self.queue_files[0].file.unit)?;
+            shared.queues.sync(&self.queue_files[0].queue, self.queue_files[0].file.first_unit)?;
         } else {
             self.sync_files(shared, disk)?;
         }
-        let index_time = index.map_or_else(|| shared.index.written_time(), index::Written::newest_time);
+        let index_time = index.map_or_else(|| shared.index.written_time(), index::IndexWriteResult::newest_time);
         self.checkpoint.index_time = Millis(index_time);
-        self.checkpoint.store(disk, &shared.options.store.checkpoint())?;
+        self.checkpoint.save(disk, &shared.options.store.checkpoint())?;
         Ok(self.checkpoint)
     }
 
     fn sync_files(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
-        let mut folders: Vec<PathBuf> = Vec::new();
+        let mut dirs: Vec<PathBuf> = Vec::new();
         for written in &self.queue_files {
-            shared.queues.sync(&written.queue, written.file.unit)?;
+            shared.queues.sync(&written.queue, written.file.first_unit)?;
             if written.file.is_new {
                 // The folders of the queue, of its topic, and of all topics may be new as well.
-                folders.extend(shared.queues.queue_dir(&written.queue).ancestors().take(3).map(PathBuf::from));
+                dirs.extend(shared.queues.queue_dir(&written.queue).ancestors().take(3).map(PathBuf::from));
             }
         }
         for name in &self.index_files {
             shared.index.sync(*name)?;
         }
         if !self.index_files.is_empty() {
-            folders.push(shared.index.dir().clone());
+            dirs.push(shared.index.dir().clone());
         }
-        folders.sort();
-        folders.dedup();
-        for folder in &folders {
-            disk.sync_dir(folder).map_err(Error::io("sync", folder))?;
+        dirs.sort();
+        dirs.dedup();
+        for dir in &dirs {
+            disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         }
         Ok(())
     }
 }
 
 fn read_back(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset, len: usize) -> Result<Option<Chunk>, Error> {
-    match shared.log.read_up_to(from, to, len, Patience::MayBlock) {
+    match shared.log.read_up_to(from, to, len, ReadMode::Blocking) {
         Ok(bytes) => Ok(bytes.map(|bytes| Chunk::new(from, bytes))),
         Err(ReadError::Failed(error)) => Err(error),
         Err(ReadError::WouldBlock) => Ok(None),
@@ -341,22 +341,22 @@ fn read_back(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset, len: usi
 }
 
 /// Deletes log files oldest first, then what points into them. Queues that lose their last message have their ends saved before.
-fn delete(
+fn delete_segments(
     shared: &Shared,
     disk: &dyn Disk,
     segments: &[i64],
-    first: PhysicalOffset,
+    log_start: PhysicalOffset,
     deleted: &mut usize,
 ) -> Result<(), Error> {
     let all = shared.queues.all();
-    let moved: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(first)).collect();
+    let affected: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
     // A queue that cannot be read must not keep the disk full.
-    let advanced = moved.iter().map(|queue| shared.queues.advance_min(queue, first)).fold(Ok(()), Result::and);
-    shared.queues.told.look_for_expired(&all);
+    let advanced = affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
+    shared.queues.ends_file.check_expired(&all);
     let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
     // The reserve comes back with the space of these files, if they are on its disk.
     let is_one_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
-    shared.queues.told.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
+    shared.queues.ends_file.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
@@ -365,19 +365,19 @@ fn delete(
         *deleted += 1;
     }
     // If there was no room for them before, there is now.
-    shared.queues.told.save_expired(disk, &shared.queues, None);
+    shared.queues.ends_file.save_expired(disk, &shared.queues, None);
     advanced?;
-    moved.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
-    shared.index.delete_before(disk, first)
+    affected.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
+    shared.index.delete_before(disk, log_start)
 }
 
-fn clean_queues(shared: &Shared, disk: &dyn Disk, first: PhysicalOffset) -> Result<(), Error> {
+fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
     for queue in shared.queues.all() {
         // A queue that knows its beginning since its start may still have files from before.
-        shared.queues.advance_min(&queue, first)?;
+        shared.queues.advance_min(&queue, log_start)?;
         shared.queues.delete_expired(disk, &queue)?;
     }
-    shared.index.delete_before(disk, first)
+    shared.index.delete_before(disk, log_start)
 }
 
 /// Deletes queues. A crash at any moment must neither bring them back nor have all queues built anew because some are missing.
@@ -388,24 +388,24 @@ pub(super) fn delete_topics(
     checkpoint: &mut Checkpoint,
 ) -> Result<(), Error> {
     let (store, dir) = (&shared.options.store, &shared.options.store.consume_queue());
-    let listed = shared.keep_deletions(disk);
-    let listed = listed.and_then(|()| checkpoint.store_uncounted(disk, &store.checkpoint()));
+    let saved = shared.persist_deletions(disk);
+    let saved = saved.and_then(|()| checkpoint.clear_message_count(disk, &store.checkpoint()));
     // Each of them, also after a failure: no queue may be left out of a checkpoint for ever.
     let deleted = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
-    listed.and(deleted)?;
+    saved.and(deleted)?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))
 }
 
 impl Stop {
     fn run(self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
-        sync_log(shared, self.sync.0, self.sync.1)?;
+        sync_log(shared, self.sync_range.0, self.sync_range.1)?;
         if let Some(wheel) = self.wheel {
             wheel.close(disk);
         }
         if let Some(failure) = self.tails.run(shared, disk).failure {
             return Err(failure);
         }
-        if self.clean {
+        if self.is_clean {
             let abort = shared.options.store.abort();
             reserve::remove_abort(disk, &abort, &shared.options.store.reserve())
                 .map_err(Error::io("delete", &abort))?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::commit_log::prepared::Prepared;
+use super::commit_log::prepared::PreparedMessages;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, RecordView};
 use crate::protocol::sys_flag;
@@ -41,7 +41,7 @@ pub struct NewMessage {
 impl NewMessage {
     /// The message of a record, which was parsed from `bytes`.
     #[must_use]
-    pub fn of_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
+    pub fn from_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
         NewMessage {
             topic: record.topic.into(),
             queue: record.queue_id,
@@ -76,7 +76,7 @@ impl NewMessage {
     }
 
     /// Half and rolled back messages have number 0 and no place in a queue.
-    pub(super) fn has_place(&self) -> bool {
+    pub(super) fn has_queue_offset(&self) -> bool {
         let transaction = sys_flag::transaction(self.sys_flag);
         transaction != sys_flag::TRANSACTION_PREPARED && transaction != sys_flag::TRANSACTION_ROLLBACK
     }
@@ -101,20 +101,20 @@ pub enum Entry<'a> {
         /// The topic that they were prepared for.
         topic: &'a Arc<str>,
         /// What their records have in common; flag, body and properties do not count.
-        shared: NewRecord<'a>,
+        template: NewRecord<'a>,
         /// The rest.
-        messages: &'a Prepared,
+        messages: &'a PreparedMessages,
     },
 }
 
 impl Entry<'_> {
     /// Shows each of its records.
-    pub(super) fn each_record(&self, mut look: impl FnMut(&NewRecord<'_>)) {
+    pub(super) fn for_each_record(&self, mut visit: impl FnMut(&NewRecord<'_>)) {
         match self {
             Entry::Messages(append) | Entry::Copies(append) => {
-                append.messages.iter().for_each(|message| look(&message.as_record()))
+                append.messages.iter().for_each(|message| visit(&message.as_record()))
             }
-            Entry::Prepared { shared, messages, .. } => messages.records(shared).for_each(|(record, _)| look(&record)),
+            Entry::Prepared { template, messages, .. } => messages.records(template).for_each(|(record, _)| visit(&record)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What the store must be told.
 
-use super::files::owner::Owner;
+use super::files::owner::StoreOwner;
 use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
 
 /// Physical memory that is assumed when the shell does not say how much there is.
@@ -21,18 +21,18 @@ pub struct Options {
     pub open_files_max: usize,
     /// For the log of a group that commits what it holds: nothing above what is committed is dispatched, not even by recovery, but for what
     /// was shown before.
-    pub commits: Option<Commits>,
+    pub commits: Option<CommitOffsetSource>,
     /// What is committed may be cut away all the same: a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
     /// It copies another log from the beginning: none of its own need be there, whatever its queues say.
-    pub copies_anew: bool,
+    pub is_resyncing: bool,
     /// Whose it is, and a random number that names the copy if it is new; none for a store that is nobody's yet.
-    pub owner: Option<(Owner, u64)>,
+    pub owner: Option<(StoreOwner, u64)>,
 }
 
 /// What is known of the commit offset of a group's log when it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Commits {
+pub enum CommitOffsetSource {
     /// Nothing: the directory is that of a master, a slave, or is new.
     Unknown,
     /// It was a member's before, which left in the checkpoint what it knew.
@@ -51,7 +51,7 @@ impl Options {
             open_files_max: STORE_FILES,
             commits: None,
             revocable_commits: false,
-            copies_anew: false,
+            is_resyncing: false,
             owner: None,
         }
     }

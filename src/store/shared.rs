@@ -5,18 +5,18 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use chrono::{Local, TimeZone};
 
-use super::commit_log::segments::Log;
-use super::consume_queue::deleted_topics::Deletions;
-use super::consume_queue::end_offsets::Told;
-use super::consume_queue::table::Queues;
+use super::commit_log::segments::CommitLog;
+use super::consume_queue::deleted_topics::DeletedTopics;
+use super::consume_queue::end_offsets::QueueEndsFile;
+use super::consume_queue::table::QueueTable;
 use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::open_files::OpenFiles;
 use super::index::Index;
 use super::options::Options;
-use super::read::block_cache::Blocks;
+use super::read::block_cache::BlockCache;
 use super::retention::policy::Disks;
-use super::timers::Published;
+use super::timers::PublishedTimerState;
 use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -29,20 +29,20 @@ pub(super) struct Shared {
     pub(super) files: Arc<OpenFiles>,
     /// The file system of the store.
     pub(super) volume: Arc<dyn Volume>,
-    pub(super) log: Log,
+    pub(super) log: CommitLog,
     /// Pieces of the log that readers share.
-    pub(super) blocks: Blocks,
-    pub(super) queues: Queues,
+    pub(super) block_cache: BlockCache,
+    pub(super) queues: QueueTable,
     pub(super) index: Index,
-    pub(super) timers: Published,
+    pub(super) timers: PublishedTimerState,
     /// Topics of which the log has messages that are gone.
-    pub(super) deletions: Deletions,
+    pub(super) deleted_topics: DeletedTopics,
     pub(super) tombstones: Tombstones,
     /// Copies of the owner's positions, for reports.
     pub(super) flushed: AtomicI64,
     pub(super) dispatched: AtomicI64,
     /// What lies below was written by earlier lives, and comes from the disk.
-    inherited: AtomicI64,
+    recovered_end: AtomicI64,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
     /// Space of the file systems as of the last look.
@@ -53,23 +53,23 @@ pub(super) struct Shared {
     pub(super) sends_until: AtomicI64,
     pub(super) pending_until: AtomicI64,
     /// Retention waits for copies of what is needed below; 0 when it does not.
-    pub(super) expiring: AtomicI64,
+    pub(super) expiring_before: AtomicI64,
 }
 
 impl Shared {
     /// A store whose files hold the bytes from `first` to `end`.
-    pub(super) fn new(options: Options, disk: Arc<dyn Disk>, first: i64, end: i64) -> Result<Shared, Error> {
+    pub(super) fn new(options: Options, disk: Arc<dyn Disk>, log_start: i64, end: i64) -> Result<Shared, Error> {
         let root = &options.store.root;
         let volume = disk.volume(root).map_err(Error::io("open", root))?;
         let store = &options.store;
-        let deletions = Deletions::load(&*disk, store.deleted_topics())?;
+        let deletions = DeletedTopics::load(&*disk, store.deleted_topics())?;
         let files = Arc::new(OpenFiles::new(disk, options.open_files_max));
-        let log = Log::new(Arc::clone(&files), store.commit_log.clone(), options.segment_bytes(), first, end);
-        let queues = Queues::new(
+        let log = CommitLog::new(Arc::clone(&files), store.commit_log.clone(), options.segment_bytes(), log_start, end);
+        let queues = QueueTable::new(
             Arc::clone(&files),
             store.consume_queue(),
             store.consume_queue_file_bytes,
-            Told::new(store.queue_ends()),
+            QueueEndsFile::new(store.queue_ends()),
         );
         let index = Index::new(Arc::clone(&files), store.index_dir(), store.index.clone());
         let settings = RwLock::new(Arc::new(options.store.clone()));
@@ -78,28 +78,28 @@ impl Shared {
             files,
             volume,
             log,
-            blocks: Blocks::default(),
+            block_cache: BlockCache::default(),
             queues,
             index,
-            timers: Published::default(),
-            deletions,
+            timers: PublishedTimerState::default(),
+            deleted_topics: deletions,
             tombstones: Tombstones::default(),
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),
-            inherited: AtomicI64::new(end),
+            recovered_end: AtomicI64::new(end),
             newest_time: AtomicI64::new(0),
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             is_full: AtomicBool::new(false),
             sends_until: AtomicI64::new(i64::MAX),
             pending_until: AtomicI64::new(0),
-            expiring: AtomicI64::new(0),
+            expiring_before: AtomicI64::new(0),
             options,
         })
     }
 
     /// Whether an earlier life has written what stands there: the disk may have changed it since.
-    pub(super) fn is_inherited(&self, position: PhysicalOffset) -> bool {
-        position.0 < self.inherited.load(Ordering::Relaxed)
+    pub(super) fn is_from_previous_run(&self, position: PhysicalOffset) -> bool {
+        position.0 < self.recovered_end.load(Ordering::Relaxed)
     }
 
     /// The options as they are now.
@@ -115,8 +115,8 @@ impl Shared {
         PhysicalOffset(self.dispatched.load(Ordering::Acquire))
     }
 
-    pub(super) fn expiring(&self) -> Option<PhysicalOffset> {
-        Some(PhysicalOffset(self.expiring.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
+    pub(super) fn expiring_before(&self) -> Option<PhysicalOffset> {
+        Some(PhysicalOffset(self.expiring_before.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
     }
 
     pub(super) fn flushed(&self) -> PhysicalOffset {
@@ -124,23 +124,23 @@ impl Shared {
     }
 
     /// Whatever comes, the topics that were deleted so far stay so, and their queues begin with 0 when they are made again.
-    pub(super) fn keep_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
-        self.deletions.save(disk, self.log.first())?;
-        self.queues.told.save(disk, &self.queues)
+    pub(super) fn persist_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
+        self.deleted_topics.save(disk, self.log.start())?;
+        self.queues.ends_file.save(disk, &self.queues)
     }
 
     /// The log ends here now: first for its readers.
-    pub(super) fn cut_back(&self, end: PhysicalOffset) {
-        self.log.cut_back(end);
+    pub(super) fn truncate(&self, end: PhysicalOffset) {
+        self.log.truncate(end);
         self.flushed.fetch_min(end.0, Ordering::AcqRel);
         self.dispatched.fetch_min(end.0, Ordering::AcqRel);
-        self.deletions.cut_back(end);
-        self.tombstones.cut_back(end);
+        self.deleted_topics.truncate(end);
+        self.tombstones.truncate(end);
     }
 
     /// Recovery found the end of the log, and has dispatched so much of it.
     pub(super) fn set_recovered(&self, end: PhysicalOffset, dispatched: PhysicalOffset) {
-        self.inherited.store(end.0, Ordering::Release);
+        self.recovered_end.store(end.0, Ordering::Release);
         self.flushed.store(end.0, Ordering::Release);
         self.dispatched.store(dispatched.0, Ordering::Release);
     }

@@ -6,22 +6,22 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::commit_log::append::Writer;
-use super::commit_log::flush::Flush;
-use super::commit_log::prefault::Ahead;
+use super::commit_log::flush::FlushState;
+use super::commit_log::prefault::Prefault;
 use super::dispatch::dispatcher::Arrival;
-use super::dispatch::reput::{Follow, News, Stuck};
+use super::dispatch::reput::{Reput, ReputOutput, ReputError};
 use super::error::{AppendError, Error};
-use super::job::{Done, Job, JobDone, Stop, Work, WriteTails};
+use super::job::{WorkResult, Job, JobDone, Stop, Work, WriteTails};
 use super::message::{Append, Appended, Entry};
 use super::read::view::View;
-use super::recovery::Outcome;
-use super::replica::truncate::Cut;
+use super::recovery::RecoveredStore;
+use super::replica::truncate::Truncation;
 use super::retention::admission::Admission;
 use super::retention::disk_limits::Priority;
-use super::retention::maintenance::{TAIL_UNITS_MAX, Upkeep};
+use super::retention::maintenance::{TAIL_UNITS_MAX, Maintenance};
 use super::role::Role;
 use super::shared::Shared;
-use super::timers::{self, Due};
+use super::timers::{self, DueBatch};
 use crate::config::StoreOptions;
 use crate::env::{DeviceId, Disk, LockGuard};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
@@ -36,20 +36,20 @@ pub enum Event {
     /// The disk is too full for writes, or is not any more.
     DiskFull(bool),
     /// Retention deleted files.
-    Deleted {
+    SegmentsDeleted {
         /// Log files that went.
         segments: usize,
         /// The oldest byte of the log now.
-        first: PhysicalOffset,
+        log_start: PhysicalOffset,
     },
-    /// The end of the log was cut back to here ([`Store::cut_back`]).
-    CutBack(PhysicalOffset),
-    /// What a cut would take could not be copied before ([`Store::set_aside`]), and was not taken.
-    NotSetAside(Error),
+    /// The end of the log was cut back to here ([`Store::truncate`]).
+    Truncated(PhysicalOffset),
+    /// What a cut would take could not be copied before ([`Store::quarantine_and_truncate`]), and was not taken.
+    QuarantineFailed(Error),
     /// The store assigns numbers and takes messages from now on ([`Store::lead`]).
     Leading,
     /// Timers are to be delivered ([`Store::deliver_timers`]).
-    TimersDue(Due),
+    TimersDue(DueBatch),
     /// The last job is done; nothing may be asked of the store any more.
     Stopped,
 }
@@ -60,80 +60,80 @@ pub struct Store {
     device: DeviceId,
     pub(super) writer: Writer,
     pub(super) role: Role,
-    pub(super) cut: Option<Cut>,
-    pub(super) flush: Flush,
-    pub(super) follow: Follow,
-    pub(super) upkeep: Upkeep,
-    pub(super) timers: timers::Owner,
+    pub(super) truncation: Option<Truncation>,
+    pub(super) flush: FlushState,
+    pub(super) reput: Reput,
+    pub(super) maintenance: Maintenance,
+    pub(super) timers: timers::TimerScheduler,
     /// Changes of the tables of its group that were dispatched and not taken yet.
-    changes: Vec<(PhysicalOffset, Bytes)>,
+    metadata_changes: Vec<(PhysicalOffset, Bytes)>,
     /// Those that were not dispatched when this store began to lead.
-    pub(super) tail_changes: Vec<(PhysicalOffset, Bytes)>,
+    pub(super) undispatched_metadata_changes: Vec<(PhysicalOffset, Bytes)>,
     /// Files of the log from here on stay, whatever their age.
-    pub(super) kept_from: Option<PhysicalOffset>,
+    pub(super) retained_from: Option<PhysicalOffset>,
     /// Why no writes are taken; stays until the store is opened again.
     poisoned: Option<String>,
     /// It was opened with less than its group had committed.
-    lacks_committed: bool,
+    has_lost_committed: bool,
     pub(super) admission: Admission,
     /// Nothing may be appended, because the epoch that it would belong to is not on disk.
     awaits_epoch: bool,
-    ahead: Ahead,
+    prefault: Prefault,
     pub(super) stopping: bool,
     lock: Option<Box<dyn LockGuard>>,
-    damaged: Option<PhysicalOffset>,
-    lacks_messages: bool,
+    first_lost: Option<PhysicalOffset>,
+    has_lost_messages: bool,
     has_lost_power: bool,
     /// Up to where the ends are right that another broker has told (end_offsets.rs).
-    pub(super) ends_known: Option<PhysicalOffset>,
+    pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
 impl Store {
-    pub(super) fn new(recovered: Outcome, device: DeviceId, lock: Box<dyn LockGuard>, now: Moment) -> Store {
-        let Outcome { shared, end, dispatched, committed, newest_time, checkpoint, damaged, lacks_messages, .. } =
+    pub(super) fn new(recovered: RecoveredStore, device: DeviceId, lock: Box<dyn LockGuard>, now: Moment) -> Store {
+        let RecoveredStore { shared, end, dispatched, committed, newest_time, checkpoint, first_lost, has_lost_messages, .. } =
             recovered;
         let (unsynced_files, unsynced_index) = (recovered.unsynced_files, recovered.unsynced_index);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
-        shared.deletions.cut_back(end);
-        shared.tombstones.inherit(end);
+        shared.deleted_topics.truncate(end);
+        shared.tombstones.set_inherited_end(end);
         // Java keeps no such file, and the disk may have been full.
-        shared.queues.told.look_for_expired(&shared.queues.all());
-        shared.queues.end_as_told(true);
-        let mut flush = Flush::new(shared.options.store.flush.clone(), end, now);
+        shared.queues.ends_file.check_expired(&shared.queues.all());
+        shared.queues.adopt_reported_ends(true);
+        let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
-            flush.belongs_to_group(committed, dispatched);
+            flush.enable_commits(committed, dispatched);
         }
         Store {
             writer: Writer::new(Arc::clone(&shared), end),
             role: Role::Leading { from: end },
-            cut: None,
-            ahead: Ahead::default(),
+            truncation: None,
+            prefault: Prefault::default(),
             flush,
-            follow: Follow::new(dispatched, newest_time),
-            upkeep: Upkeep::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index),
-            timers: timers::Owner::new(&shared),
-            changes: Vec::new(),
-            tail_changes: Vec::new(),
-            kept_from: None,
+            reput: Reput::new(dispatched, newest_time),
+            maintenance: Maintenance::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index),
+            timers: timers::TimerScheduler::new(&shared),
+            metadata_changes: Vec::new(),
+            undispatched_metadata_changes: Vec::new(),
+            retained_from: None,
             device,
             shared,
             poisoned: None,
-            lacks_committed: committed.is_some_and(|committed| committed > end),
+            has_lost_committed: committed.is_some_and(|committed| committed > end),
             admission: Admission::default(),
             awaits_epoch: false,
             stopping: false,
             lock: Some(lock),
-            damaged,
-            lacks_messages,
+            first_lost,
+            has_lost_messages,
             has_lost_power: recovered.has_lost_power,
-            ends_known: None,
+            reported_ends_position: None,
         }
     }
 
     /// Whether damage has taken messages from this copy, now or in an earlier life, which others may have.
     #[must_use]
-    pub fn lacks_messages(&self) -> bool {
-        self.lacks_messages
+    pub fn has_lost_messages(&self) -> bool {
+        self.has_lost_messages
     }
 
     /// Whether the machine went down with its last life, so that the log may be shorter than it was.
@@ -144,8 +144,8 @@ impl Store {
 
     /// Where the first message stood that was lost because the log was found damaged when the store was opened.
     #[must_use]
-    pub fn damaged(&self) -> Option<PhysicalOffset> {
-        self.damaged
+    pub fn first_lost(&self) -> Option<PhysicalOffset> {
+        self.first_lost
     }
 
     /// Refuses all appends until [`Store::epoch_saved`]. For a master that started without room to save its new epoch.
@@ -193,34 +193,34 @@ impl Store {
             ];
         }
         let following = (!self.is_leading()).then_some(AppendError::NotLeading);
-        if let Some(refusal) = self.refusal().or(following) {
-            return vec![Err(refusal); count];
+        if let Some(rejection) = self.write_rejection().or(following) {
+            return vec![Err(rejection); count];
         }
         let outcome = self.writer.append(count, entry, (&self.admission, priority), now);
         let has_written = !outcome.chunks.is_empty();
         for chunk in outcome.chunks {
-            self.follow.keep(chunk);
+            self.reput.buffer_chunk(chunk);
         }
-        self.flush.appended(self.writer.end());
-        self.flush.doubt(outcome.lacking);
+        self.flush.on_appended(self.writer.end());
+        self.flush.note_zero_sector(outcome.zero_sector_end);
         match outcome.failure {
-            Some(failure) => drop(self.write_failed(&failure)),
-            None if has_written => self.found_room(),
+            Some(failure) => drop(self.on_write_failed(&failure)),
+            None if has_written => self.on_write_succeeded(),
             None => {}
         }
         if has_written {
-            self.note_newest(now);
+            self.update_newest_time(now);
             self.check_limits();
         }
         outcome.results
     }
 
-    pub(super) fn note_newest(&self, now: Millis) {
+    pub(super) fn update_newest_time(&self, now: Millis) {
         self.shared.newest_time.fetch_max(now.0, Ordering::Relaxed);
     }
 
     /// A write of the log failed: only a full disk is forgiven.
-    pub(super) fn write_failed(&mut self, failure: &Error) -> AppendError {
+    pub(super) fn on_write_failed(&mut self, failure: &Error) -> AppendError {
         let reason = failure.to_string();
         if failure.is_disk_full() {
             self.shared.is_full.store(true, Ordering::Relaxed);
@@ -231,11 +231,11 @@ impl Store {
     }
 
     /// A write of the log succeeded.
-    pub(super) fn found_room(&self) {
-        self.shared.is_full.store(self.admission.disk_full.is_some(), Ordering::Relaxed);
+    pub(super) fn on_write_succeeded(&self) {
+        self.shared.is_full.store(self.admission.disk_full_reason.is_some(), Ordering::Relaxed);
     }
 
-    pub(super) fn refusal(&self) -> Option<AppendError> {
+    pub(super) fn write_rejection(&self) -> Option<AppendError> {
         if let Some(reason) = &self.poisoned {
             return Some(AppendError::Poisoned(reason.clone()));
         }
@@ -250,8 +250,8 @@ impl Store {
     }
 
     /// Makes confirmed messages readable, as far as memory has room for their units.
-    pub fn follow(&mut self, arrivals: &mut Vec<Arrival>) {
-        if self.is_cutting() {
+    pub fn reput(&mut self, arrivals: &mut Vec<Arrival>) {
+        if self.is_truncating() {
             return;
         }
         // After a failure nothing more is shown that may be lost.
@@ -259,45 +259,45 @@ impl Store {
             true => self.flush.flushed().min(self.flush.confirmed()),
             false => self.flush.confirmed(),
         };
-        let room = TAIL_UNITS_MAX.saturating_sub(self.upkeep.tail_units);
-        let (numbers, changes) = (self.numbers(), &mut self.changes);
-        let mut news = News { arrivals, grown: 0, restarted: Vec::new(), changes, gone: Vec::new() };
-        let stuck = self.follow.advance(&self.shared, confirmed, room, numbers, &mut news);
-        self.upkeep.tail_units = self.upkeep.tail_units.saturating_add_signed(news.grown);
-        self.upkeep.shortened.append(&mut news.restarted);
-        if !news.gone.is_empty() {
-            self.upkeep.unsynced_files.retain(|_, file| !file.queue.is_deleted());
-            self.upkeep.topics_to_delete.append(&mut news.gone);
+        let records_max = TAIL_UNITS_MAX.saturating_sub(self.maintenance.tail_units);
+        let (origin, metadata_changes) = (self.offset_origin(), &mut self.metadata_changes);
+        let mut output = ReputOutput { arrivals, tail_growth: 0, restarted: Vec::new(), metadata_changes, deleted_topics: Vec::new() };
+        let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
+        self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
+        self.maintenance.shortened.append(&mut output.restarted);
+        if !output.deleted_topics.is_empty() {
+            self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
+            self.maintenance.topics_to_delete.append(&mut output.deleted_topics);
         }
-        self.look_for_timers(arrivals);
-        self.shared.dispatched.store(self.follow.dispatched().0, Ordering::Release);
-        assert!(self.follow.dispatched() <= self.flush.confirmed(), "nothing is dispatched above confirmed");
-        match stuck {
+        self.on_timer_arrivals(arrivals);
+        self.shared.dispatched.store(self.reput.dispatched().0, Ordering::Release);
+        assert!(self.reput.dispatched() <= self.flush.confirmed(), "nothing is dispatched above confirmed");
+        match result {
             Ok(()) => {}
-            Err(Stuck::Damaged { position, reason }) => {
+            Err(ReputError::Corrupt { position, reason }) => {
                 self.poison(&format!("the log cannot be read back at {position}: {reason}"));
             }
-            Err(Stuck::Gap(gap)) => self.poison(&format!(
+            Err(ReputError::Gap(gap)) => self.poison(&format!(
                 "queue {} of {} should go on with message {}, but the log has {}",
                 gap.queue, gap.topic, gap.expected, gap.found
             )),
         }
     }
 
-    /// Changes of the tables of the DLedger group to which this log belongs that [`Store::follow`] has met since the last call, in log order:
+    /// Changes of the tables of the DLedger group to which this log belongs that [`Store::reput`] has met since the last call, in log order:
     /// where each record starts, and the record. The queues of a topic that is deleted by one have gone then.
-    pub fn take_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
-        std::mem::take(&mut self.changes)
+    pub fn take_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
+        std::mem::take(&mut self.metadata_changes)
     }
 
     /// Those of the log that were not dispatched when [`Store::lead`] looked through it; empty once they are taken.
-    pub fn take_undispatched_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
-        std::mem::take(&mut self.tail_changes)
+    pub fn take_undispatched_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
+        std::mem::take(&mut self.undispatched_metadata_changes)
     }
 
     /// Retention leaves the files of the log from the one that holds this position on: what they say is not safe elsewhere yet.
-    pub fn keep_from(&mut self, position: Option<PhysicalOffset>) {
-        self.kept_from = position;
+    pub fn retain_from(&mut self, position: Option<PhysicalOffset>) {
+        self.retained_from = position;
     }
 
     /// What should run now. Each job runs once; its result goes to [`Store::complete`].
@@ -307,61 +307,61 @@ impl Store {
         if self.poisoned.is_some() || self.stopping && self.lock.is_none() {
             return jobs;
         }
-        if self.is_cutting() {
-            jobs.extend(self.cut_work().map(|work| self.job(work)));
+        if self.is_truncating() {
+            jobs.extend(self.truncation_work().map(|work| self.job(work)));
             return jobs;
         }
-        jobs.extend(self.count_wanted().map(|work| self.job(work)));
-        self.plan_settle(steady);
+        jobs.extend(self.offset_scan_work().map(|work| self.job(work)));
+        self.plan_checkpoint(steady);
         if let Some((from, to)) = self.flush.due(steady) {
-            let noted = self.flush.started(to, steady);
-            jobs.push(self.job(Work::SyncLog { from, to, noted }));
+            let saves_durable = self.flush.on_sync_started(to, steady);
+            jobs.push(self.job(Work::SyncLog { from, to, saves_durable }));
         }
-        if self.upkeep.creating_segment.is_none()
+        if self.maintenance.creating_segment.is_none()
             && !self.stopping
-            && let Some(base) = self.file_wanted()
-            && self.upkeep.segment_failed != Some(base)
+            && let Some(base) = self.file_to_preallocate()
+            && self.maintenance.segment_failed != Some(base)
         {
-            self.upkeep.creating_segment = Some(base);
-            self.upkeep.segment_failed = Some(base);
+            self.maintenance.creating_segment = Some(base);
+            self.maintenance.segment_failed = Some(base);
             jobs.push(self.job(Work::CreateSegment { base }));
         }
-        jobs.extend(self.memory_wanted(steady).map(|work| self.job(work)));
-        if let Some((from, len)) = self.follow.start_read_back() {
+        jobs.extend(self.prefault_work(steady).map(|work| self.job(work)));
+        if let Some((from, len)) = self.reput.start_read_back() {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
         }
-        if self.is_survey_due(steady) {
-            let start = self.begin_survey(now);
-            jobs.push(self.job(Work::Survey(start)));
+        if self.is_disk_check_due(steady) {
+            let start = self.begin_disk_check(now);
+            jobs.push(self.job(Work::CheckDisk(start)));
         }
         if !self.stopping
             && let Some(step) = self.wheel_work(now)
         {
-            jobs.push(self.job(Work::Wheel(step)));
+            jobs.push(self.job(Work::TimerStep(step)));
         }
-        if let Some(work) = self.upkeep_work(now) {
-            self.upkeep.running = true;
+        if let Some(work) = self.maintenance_work(now) {
+            self.maintenance.running = true;
             jobs.push(self.job(work));
         }
         jobs
     }
 
     /// The file to make ahead. Where an empty copy begins, its master says.
-    fn file_wanted(&self) -> Option<i64> {
-        let begins_anywhere = !self.is_leading() && self.written() == self.shared.log.first();
-        if begins_anywhere { None } else { self.writer.file_wanted() }
+    fn file_to_preallocate(&self) -> Option<i64> {
+        let begins_anywhere = !self.is_leading() && self.written() == self.shared.log.start();
+        if begins_anywhere { None } else { self.writer.file_to_preallocate() }
     }
 
-    fn memory_wanted(&mut self, now: Moment) -> Option<Work> {
+    fn prefault_work(&mut self, now: Moment) -> Option<Work> {
         let (end, (base, file)) = (self.written(), self.writer.file().filter(|_| !self.stopping)?);
-        let range = self.ahead.due(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
-        let within = |position: PhysicalOffset| (position.0 - base).unsigned_abs();
-        Some(Work::TakeMemory { file: Arc::clone(file), range: within(range.start)..within(range.end) })
+        let range = self.prefault.next_range(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
+        let file_offset = |position: PhysicalOffset| (position.0 - base).unsigned_abs();
+        Some(Work::Prefault { file: Arc::clone(file), range: file_offset(range.start)..file_offset(range.end) })
     }
 
     fn job(&self, work: Work) -> Job {
-        let device = matches!(work, Work::SyncLog { noted: false, .. }).then_some(self.device);
+        let device = matches!(work, Work::SyncLog { saves_durable: false, .. }).then_some(self.device);
         Job { shared: Arc::clone(&self.shared), device, work }
     }
 
@@ -371,10 +371,10 @@ impl Store {
         if self.poisoned.is_some() || self.stopping {
             return None;
         }
-        if self.is_cutting() {
-            return self.is_quiet().then_some(Moment(0));
+        if self.is_truncating() {
+            return self.is_idle().then_some(Moment(0));
         }
-        [self.flush.deadline(), self.survey_deadline(), self.upkeep_deadline(), self.wheel_deadline()]
+        [self.flush.deadline(), self.disk_check_deadline(), self.maintenance_deadline(), self.wheel_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -383,70 +383,70 @@ impl Store {
     /// Takes the result of a job.
     pub fn complete(&mut self, job: JobDone, now: Millis) -> Vec<Event> {
         let mut events = Vec::new();
-        match job.done {
-            Done::SyncLog(Ok(())) => {
-                let upto = self.flush.synced();
+        match job.result {
+            WorkResult::SyncLog(Ok(())) => {
+                let upto = self.flush.on_synced();
                 self.shared.flushed.store(upto.0, Ordering::Release);
                 events.push(Event::Flushed(upto));
             }
-            Done::SyncLog(Err(error)) => {
-                self.flush.failed();
+            WorkResult::SyncLog(Err(error)) => {
+                self.flush.on_sync_failed();
                 self.fail(error, &mut events);
             }
-            Done::CreateSegment(result) => {
-                self.upkeep.creating_segment = None;
+            WorkResult::CreateSegment(result) => {
+                self.maintenance.creating_segment = None;
                 match result {
                     Ok(base) => self.writer.prepared(base),
                     // The append that needs the file tries again, and says why it cannot.
                     Err(error) => tracing::warn!(%error, "cannot make the next log file"),
                 }
             }
-            Done::ReadBack(Ok(chunk)) => self.follow.finish_read_back(chunk),
-            Done::ReadBack(Err(error)) => {
-                self.follow.finish_read_back(None);
+            WorkResult::ReadBack(Ok(chunk)) => self.reput.finish_read_back(chunk),
+            WorkResult::ReadBack(Err(error)) => {
+                self.reput.finish_read_back(None);
                 self.fail(error, &mut events);
             }
-            Done::WriteTails(written) => self.tails_written(written, &mut events),
-            Done::Survey(result) => {
-                self.upkeep.surveying = false;
+            WorkResult::WriteTails(written) => self.on_tails_written(written, &mut events),
+            WorkResult::CheckDisk(result) => {
+                self.maintenance.is_checking_disk = false;
                 match result {
-                    Ok(survey) => self.surveyed(&survey, now, &mut events),
+                    Ok(report) => self.on_disk_checked(&report, now, &mut events),
                     // The disk does not answer: writes will find out whether it is gone.
                     Err(error) => tracing::warn!(%error, "cannot look at the disk"),
                 }
             }
-            Done::Delete { deleted, result } => {
-                (self.upkeep.running, self.upkeep.is_deleting) = (false, false);
+            WorkResult::DeleteSegments { deleted, result } => {
+                (self.maintenance.running, self.maintenance.is_deleting) = (false, false);
                 self.forget_deleted_files();
-                events.push(Event::Deleted { segments: deleted, first: self.shared.log.first() });
+                events.push(Event::SegmentsDeleted { segments: deleted, log_start: self.shared.log.start() });
                 if let Err(error) = result {
                     self.fail(error, &mut events);
                 }
             }
-            Done::TakeMemory => self.ahead.done(),
-            Done::CleanQueues(result) => {
-                self.upkeep.running = false;
+            WorkResult::Prefault => self.prefault.finish(),
+            WorkResult::CleanQueues(result) => {
+                self.maintenance.running = false;
                 self.forget_deleted_files();
                 if let Err(error) = result {
                     tracing::warn!(%error, "cannot delete the files of expired queues");
                 }
             }
-            Done::DeleteTopics(result) => self.topics_deleted(result),
-            Done::KeepEnds(result) => self.ends_kept(result),
-            Done::Count(Ok(numbered)) => self.counted(numbered, &mut events),
-            Done::Count(Err(error)) => {
-                self.upkeep.counting = false;
+            WorkResult::DeleteTopics(result) => self.on_topics_deleted(result),
+            WorkResult::SaveQueueEnds(result) => self.on_ends_saved(result),
+            WorkResult::ScanNextOffsets(Ok(next_offsets)) => self.on_offsets_scanned(next_offsets, &mut events),
+            WorkResult::ScanNextOffsets(Err(error)) => {
+                self.maintenance.is_scanning_offsets = false;
                 self.fail(error, &mut events);
             }
-            Done::SetAside(result) => self.kept_aside(result, &mut events),
-            Done::CutBack(Ok(done)) => self.cut_done(&done, &mut events),
-            Done::CutBack(Err(error)) => {
-                self.cut = None;
+            WorkResult::Quarantine(result) => self.on_quarantined(result, &mut events),
+            WorkResult::Truncate(Ok(done)) => self.on_truncated(&done, &mut events),
+            WorkResult::Truncate(Err(error)) => {
+                self.truncation = None;
                 self.fail(error, &mut events);
             }
-            Done::Wheel(stepped) => self.wheel_stepped(*stepped, &mut events),
-            Done::Stop(Ok(())) => events.push(Event::Stopped),
-            Done::Stop(Err(error)) => {
+            WorkResult::TimerStep(step_result) => self.on_wheel_step_done(*step_result, &mut events),
+            WorkResult::Stop(Ok(())) => events.push(Event::Stopped),
+            WorkResult::Stop(Err(error)) => {
                 self.fail(error, &mut events);
                 events.push(Event::Stopped);
             }
@@ -460,7 +460,7 @@ impl Store {
     }
 
     pub(super) fn set_disk_full(&mut self, reason: Option<String>, events: &mut Vec<Event>) {
-        if self.admission.disk_full.is_some() != reason.is_some() {
+        if self.admission.disk_full_reason.is_some() != reason.is_some() {
             events.push(Event::DiskFull(reason.is_some()));
             match &reason {
                 Some(reason) => tracing::warn!(reason, "disk full: writes are refused"),
@@ -468,7 +468,7 @@ impl Store {
             }
         }
         self.shared.is_full.store(reason.is_some(), Ordering::Relaxed);
-        self.admission.disk_full = reason;
+        self.admission.disk_full_reason = reason;
     }
 
     /// Takes over the options that may change while the store is open: limits, intervals and retention. Paths and file
@@ -479,54 +479,54 @@ impl Store {
     }
 
     /// Forgets a topic's queues; its records stay in the log until retention. After a crash it is only sure to be gone when
-    /// [`Store::keep_deletions`] was done.
+    /// [`Store::persist_deletions`] was done.
     pub fn delete_topic(&mut self, topic: &str) {
         if super::files::layout::check_topic(topic).is_err() {
             return;
         }
-        self.follow.forget_topic(topic, self.flush.written());
+        self.reput.mark_topic_deleted(topic, self.flush.written());
         let newest = Millis(self.shared.newest_time.load(Ordering::Relaxed));
-        self.shared.deletions.add(topic, self.flush.written(), newest);
+        self.shared.deleted_topics.add(topic, self.flush.written(), newest);
         let removed = self.shared.queues.remove(topic);
         for queue in &removed {
             // Units that a job has written are not among these; it counts them itself.
-            self.upkeep.tail_units -= queue.delete();
+            self.maintenance.tail_units -= queue.delete();
         }
-        self.upkeep.unsynced_files.retain(|_, file| !file.queue.is_deleted());
-        self.upkeep.topics_to_delete.push(topic.to_owned());
+        self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
+        self.maintenance.topics_to_delete.push(topic.to_owned());
     }
 
     /// Makes the topics that were deleted so far stay so after a crash. To be called where waiting is allowed.
-    pub fn keep_deletions(&self) -> impl FnOnce(&dyn Disk) -> Result<(), Error> + Send + 'static {
+    pub fn persist_deletions(&self) -> impl FnOnce(&dyn Disk) -> Result<(), Error> + Send + 'static {
         let shared = Arc::clone(&self.shared);
-        move |disk| shared.keep_deletions(disk)
+        move |disk| shared.persist_deletions(disk)
     }
 
     /// Whether all that was appended is durable and readable, and no job is outstanding but those of upkeep.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        let done = self.flush.flushed() == self.flush.written() && self.follow.dispatched() == self.flush.confirmed();
+        let done = self.flush.flushed() == self.flush.written() && self.reput.dispatched() == self.flush.confirmed();
         // A store that has failed begins no cut any more.
-        let cutting =
-            self.cut.as_ref().is_some_and(|cut| !matches!(cut, Cut::Wanted { .. }) || self.poisoned.is_none());
-        let done = done && self.upkeep.topics_to_delete.is_empty();
-        self.is_quiet() && !cutting && (done || self.poisoned.is_some())
+        let is_truncating =
+            self.truncation.as_ref().is_some_and(|truncation| !matches!(truncation, Truncation::Requested { .. }) || self.poisoned.is_none());
+        let done = done && self.maintenance.topics_to_delete.is_empty();
+        self.is_idle() && !is_truncating && (done || self.poisoned.is_some())
     }
 
     /// Whether no job runs, but for one that cuts the log back.
-    pub(super) fn is_quiet(&self) -> bool {
-        let upkeep = self.upkeep.running || self.upkeep.surveying || self.upkeep.creating_segment.is_some();
+    pub(super) fn is_idle(&self) -> bool {
+        let maintenance = self.maintenance.running || self.maintenance.is_checking_disk || self.maintenance.creating_segment.is_some();
         !self.flush.is_running()
-            && !self.follow.is_reading()
-            && !self.upkeep.counting
-            && !upkeep
+            && !self.reput.is_reading()
+            && !self.maintenance.is_scanning_offsets
+            && !maintenance
             && !self.timers.is_running
     }
 
     /// Takes no more writes, and wants everything durable now: run [`Store::jobs`] until [`Store::is_drained`].
     pub fn drain(&mut self) {
         self.stopping = true;
-        self.flush.want();
+        self.flush.request();
     }
 
     /// The last job: everything written and synced, checkpoint, `abort` removed (only when all messages that may be shown are in their
@@ -534,12 +534,12 @@ impl Store {
     pub fn stopping(&mut self, now: Now) -> Job {
         self.stopping = true;
         let healthy = self.poisoned.is_none();
-        let clean = healthy && self.follow.dispatched() == self.flush.confirmed();
+        let clean = healthy && self.reput.dispatched() == self.flush.confirmed();
         let tails =
-            if healthy { self.tails(now, clean) } else { WriteTails { queues: None, index_name: None, settle: None } };
-        let sync = if healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
+            if healthy { self.plan_tail_write(now, clean) } else { WriteTails { queues: None, index_name: None, checkpoint_work: None } };
+        let sync_range = if healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
         let wheel = self.wheel_step(now, None).filter(|_| healthy);
-        let stop = Stop { sync, tails, wheel, clean, lock: self.lock.take() };
+        let stop = Stop { sync_range, tails, wheel, is_clean: clean, lock: self.lock.take() };
         self.job(Work::Stop(stop))
     }
 
@@ -570,8 +570,8 @@ impl Store {
 
     /// Whether the log was found shorter than what the group to which it belongs had committed: bytes that other members count on are gone here.
     #[must_use]
-    pub fn lacks_committed(&self) -> bool {
-        self.lacks_committed
+    pub fn has_lost_committed(&self) -> bool {
+        self.has_lost_committed
     }
 
     /// What the group has committed, as far as it is known here; the beginning of a log that belongs to none.

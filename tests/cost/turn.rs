@@ -8,15 +8,15 @@ use bytes::BytesMut;
 use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use mqcontainer::broker::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Now;
-use mqcontainer::remoting::{ConnectionId, Unbuilt};
+use mqcontainer::remoting::{ConnectionId, LazyResponse};
 use mqcontainer::store::{Job, Progress};
 
-use crate::parts::{Part, count, spent};
+use crate::parts::{StageCost, measure_stage, allocated};
 use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
 
 /// Messages of one turn.
@@ -24,30 +24,30 @@ const MESSAGES: usize = 64;
 
 /// Counts the answers that are left to connections.
 #[derive(Default)]
-struct Connections {
-    unbuilt: usize,
+struct CountingHost {
+    lazy_responses: usize,
     saved: Vec<ConfigFile>,
 }
 
-impl Host for Connections {
-    fn write<T>(&mut self, _: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
+impl Host for CountingHost {
+    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
-    fn acknowledge(&mut self, _: &Core, _: RequestId, _: Box<dyn Unbuilt>) {
-        self.unbuilt += 1;
+    fn respond_lazily(&mut self, _: &Core, _: RequestId, _: Box<dyn LazyResponse>) {
+        self.lazy_responses += 1;
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<Before>) {
+    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
         self.saved.push(file);
     }
 
-    fn act(&mut self, _: &Core, _: Action) {}
+    fn execute(&mut self, _: &Core, _: Action) {}
 
-    fn run(&mut self, _: Job) {}
+    fn submit_job(&mut self, _: Job) {}
 }
 
-pub fn measure(root: &Path) -> [Part; 2] {
+pub fn measure(root: &Path) -> [StageCost; 2] {
     let (body, mut bytes) = (vec![b'x'; BODY_BYTES], BytesMut::new());
     let message = BatchMessage { flag: 0, body: &body, properties: PROPERTIES.as_bytes() };
     (0..MESSAGES).for_each(|_| batch::encode(&message, &mut bytes).unwrap());
@@ -55,25 +55,25 @@ pub fn measure(root: &Path) -> [Part; 2] {
     batch.ext.set("m", true);
     let single = support::send_command(TOPIC, Some(PROPERTIES), body.into());
     [
-        turns("turn: 64 sends", (0.2, 600.0), &root.join("sends"), &vec![single; MESSAGES]),
-        turns("turn: a batch of 64", (0.2, 550.0), &root.join("batches"), &[batch]),
+        measure_turns("turn: 64 sends", (0.2, 600.0), &root.join("sends"), &vec![single; MESSAGES]),
+        measure_turns("turn: a batch of 64", (0.2, 550.0), &root.join("batches"), &[batch]),
     ]
 }
 
-fn turns(name: &'static str, most: (f64, f64), root: &Path, sends: &[Command]) -> Part {
+fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[Command]) -> StageCost {
     let (config, now) = (Arc::new(support::store::broker(root, "").unwrap()), Now::default());
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let (store, core) = mqcontainer::broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
-    let (mut machine, mut inputs, mut host) = (Machine::new(store, core), Inputs::default(), Connections::default());
+    let (mut machine, mut inputs, mut host) = (Machine::new(store, core), Inputs::default(), CountingHost::default());
     let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 40_000).into() };
     let mut ids = (0..).map(RequestId);
-    let part = count(name, most, MESSAGES, || {
+    let stage = measure_stage(name, budget, MESSAGES, || {
         host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::Persisted { file, result: Ok(()) })));
         for (command, id) in sends.iter().cloned().zip(&mut ids) {
             inputs.push(Input::Event(Event::Request { id, client: client.clone(), command }));
         }
-        spent(|| machine.turn(now, 1, &mut inputs, &mut host)).0
+        allocated(|| machine.turn(now, 1, &mut inputs, &mut host)).0
     });
-    assert!(host.unbuilt >= ROUNDS * sends.len(), "{name}: the turn has built answers itself");
-    part
+    assert!(host.lazy_responses >= ROUNDS * sends.len(), "{name}: the turn has built answers itself");
+    stage
 }

@@ -2,22 +2,22 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub struct Draws {
+pub struct SeededRng {
     state: u64,
 }
 
-impl Draws {
+impl SeededRng {
     /// CRASH_SEED, else a seed of the clock; printed so that a failure can be repeated.
-    pub fn from_environment() -> Draws {
+    pub fn from_environment() -> SeededRng {
         let chosen = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok());
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| time.subsec_nanos().into());
         let seed: u64 = chosen.unwrap_or(clock);
         println!("CRASH_SEED={seed}");
-        Draws { state: seed }
+        SeededRng { state: seed }
     }
 
-    pub fn from_seed(seed: u64) -> Draws {
-        Draws { state: seed }
+    pub fn from_seed(seed: u64) -> SeededRng {
+        SeededRng { state: seed }
     }
 
     /// SplitMix64.

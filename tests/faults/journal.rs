@@ -23,27 +23,27 @@ pub struct Queue {
 
 /// A message as its producer was told of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acknowledged {
+pub struct AckedMessage {
     pub id: String,
     pub body: Vec<u8>,
 }
 
 /// Every acknowledgement of a test, over all kills.
 pub struct Journal {
-    entries: Mutex<BTreeMap<Queue, BTreeMap<i64, Acknowledged>>>,
+    entries: Mutex<BTreeMap<Queue, BTreeMap<i64, AckedMessage>>>,
     count: watch::Sender<usize>,
-    late: watch::Sender<usize>,
+    unconfirmed: watch::Sender<usize>,
 }
 
 impl Default for Journal {
     fn default() -> Self {
-        Journal { entries: Mutex::default(), count: watch::channel(0).0, late: watch::channel(0).0 }
+        Journal { entries: Mutex::default(), count: watch::channel(0).0, unconfirmed: watch::channel(0).0 }
     }
 }
 
 impl Journal {
     /// Writes an acknowledgement down; no place is given twice.
-    pub fn acknowledged(&self, queue: Queue, offset: QueueOffset, message: Acknowledged) {
+    pub fn record_ack(&self, queue: Queue, offset: QueueOffset, message: AckedMessage) {
         let mut entries = self.entries.lock().unwrap();
         let earlier = entries.entry(queue.clone()).or_default().insert(offset.0, message.clone());
         assert_eq!(earlier, None, "{queue:?} {offset}: acknowledged twice, now as {message:?}");
@@ -51,8 +51,8 @@ impl Journal {
     }
 
     /// A request was answered FLUSH_SLAVE_TIMEOUT: its messages are stored, but nothing is promised.
-    pub fn not_confirmed(&self) {
-        self.late.send_modify(|count| *count += 1);
+    pub fn record_unconfirmed(&self) {
+        self.unconfirmed.send_modify(|count| *count += 1);
     }
 
     /// How many messages were acknowledged.
@@ -61,8 +61,8 @@ impl Journal {
     }
 
     /// How many requests were stored without a promise.
-    pub fn late(&self) -> usize {
-        *self.late.borrow()
+    pub fn unconfirmed(&self) -> usize {
+        *self.unconfirmed.borrow()
     }
 
     /// What was acknowledged, wherever it is.
@@ -73,12 +73,12 @@ impl Journal {
 
     /// Waits until so many messages were acknowledged.
     pub async fn wait_for(&self, count: usize) {
-        reaches(&self.count, count, "acknowledged").await;
+        wait_for_count(&self.count, count, "acknowledged").await;
     }
 
     /// Waits until so many requests were stored without a promise.
-    pub async fn wait_for_late(&self, count: usize) {
-        reaches(&self.late, count, "answered FLUSH_SLAVE_TIMEOUT").await;
+    pub async fn wait_for_unconfirmed(&self, count: usize) {
+        wait_for_count(&self.unconfirmed, count, "answered FLUSH_SLAVE_TIMEOUT").await;
     }
 
     /// Compares all queues of the brokers at these addresses with the journal; returns how many messages it holds.
@@ -100,10 +100,10 @@ impl Journal {
     }
 }
 
-async fn reaches(counter: &watch::Sender<usize>, wanted: usize, what: &str) {
+async fn wait_for_count(counter: &watch::Sender<usize>, wanted: usize, description: &str) {
     let mut counts = counter.subscribe();
-    let enough = tokio::time::timeout(DEADLINE, counts.wait_for(|now| *now >= wanted)).await;
-    assert!(enough.is_ok(), "{what} within a minute: {}, not {wanted}", *counter.borrow());
+    let reached = tokio::time::timeout(DEADLINE, counts.wait_for(|current| *current >= wanted)).await;
+    assert!(reached.is_ok(), "{description} within a minute: {}, not {wanted}", *counter.borrow());
 }
 
 /// Everything in a queue; panics at a gap.
@@ -111,8 +111,8 @@ async fn read_all(
     client: &Peer,
     broker: &str,
     queue: &Queue,
-    expected: &BTreeMap<i64, Acknowledged>,
-) -> Outcome<BTreeMap<i64, Acknowledged>> {
+    expected: &BTreeMap<i64, AckedMessage>,
+) -> Outcome<BTreeMap<i64, AckedMessage>> {
     let wanted = expected.keys().next_back().map_or(0, |last| last + 1);
     // Queues follow the log; right after a start they may still be on their way.
     until(&format!("{queue:?} has its {wanted} messages"), || async {
@@ -122,14 +122,14 @@ async fn read_all(
     let max = max_offset(client, broker, queue).await?;
     let mut stored = BTreeMap::new();
     while (stored.len() as i64) < max {
-        let answer = client.ask(broker, pull(queue, stored.len() as i64)).await?;
-        assert_eq!(answer.code, response::SUCCESS, "{queue:?} at {}: {:?}", stored.len(), answer.remark);
-        let body = answer.body.to_bytes();
+        let response = client.ask(broker, pull_command(queue, stored.len() as i64)).await?;
+        assert_eq!(response.code, response::SUCCESS, "{queue:?} at {}: {:?}", stored.len(), response.remark);
+        let body = response.body.to_bytes();
         for record in records(&body, BodyCrc::Check) {
             let record = record?;
             assert_eq!(record.queue_offset.0, stored.len() as i64, "{queue:?}: a gap");
             assert_eq!((record.topic, record.queue_id.0), (queue.topic.as_str(), queue.id));
-            let message = Acknowledged { id: record.message_id(), body: record.body.to_vec() };
+            let message = AckedMessage { id: record.message_id(), body: record.body.to_vec() };
             stored.insert(record.queue_offset.0, message);
         }
     }
@@ -139,11 +139,11 @@ async fn read_all(
 async fn max_offset(client: &Peer, broker: &str, queue: &Queue) -> Outcome<i64> {
     let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
     MaxOffsetRequest { topic: &queue.topic, queue_id: QueueId(queue.id), committed: true }.encode(&mut command.ext);
-    let answer = client.call(broker, command).await?;
-    Ok(OffsetResponse::decode(&answer.ext)?.offset.0)
+    let response = client.call(broker, command).await?;
+    Ok(OffsetResponse::decode(&response.ext)?.offset.0)
 }
 
-fn pull(queue: &Queue, from: i64) -> Command {
+fn pull_command(queue: &Queue, from: i64) -> Command {
     const SUBSCRIPTION: i32 = 4;
     let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
     PullRequest {

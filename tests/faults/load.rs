@@ -13,8 +13,8 @@ use mqcontainer::protocol::ids::{Millis, QueueId};
 use mqcontainer::protocol::json;
 use tokio::task::JoinHandle;
 
-use crate::draws::Draws;
-use crate::journal::{Acknowledged, Journal, Queue};
+use crate::draws::SeededRng;
+use crate::journal::{AckedMessage, Journal, Queue};
 use crate::support::{Outcome, Peer};
 
 /// Producers at a time, each with a connection of its own to one of the brokers.
@@ -30,11 +30,11 @@ pub struct Load {
 impl Load {
     /// Producers that go on until the brokers at these addresses die under them.
     pub fn start(brokers: &[String], journal: &Arc<Journal>, seed: u64) -> Load {
-        let producer = |number: u64| {
-            let broker = (number % brokers.len() as u64) as usize;
+        let producer = |index: u64| {
+            let broker = (index % brokers.len() as u64) as usize;
             let (address, journal) = (brokers[broker].clone(), Arc::clone(journal));
-            let producer = Producer { broker, address, journal, name: format!("{seed:x}-{number}"), sent: 0 };
-            tokio::spawn(producer.run(Draws::from_seed(seed ^ number)))
+            let producer = Producer { broker, address, journal, name: format!("{seed:x}-{index}"), sent: 0 };
+            tokio::spawn(producer.run(SeededRng::from_seed(seed ^ index)))
         };
         Load { producers: (0..PRODUCERS).map(producer).collect() }
     }
@@ -56,53 +56,53 @@ struct Producer {
 }
 
 impl Producer {
-    async fn run(mut self, mut draws: Draws) {
+    async fn run(mut self, mut rng: SeededRng) {
         let client = Peer::new();
         loop {
             let queue = Queue {
                 broker: self.broker,
-                topic: topic(draws.between(0, TOPICS - 1)),
-                id: draws.between(0, QUEUES - 1) as i32,
+                topic: topic(rng.between(0, TOPICS - 1)),
+                id: rng.between(0, QUEUES - 1) as i32,
             };
-            let count = if draws.between(0, 3) == 0 { draws.between(2, 6) } else { 1 };
-            let bodies: Vec<Vec<u8>> = (0..count).map(|_| self.body(&mut draws)).collect();
+            let count = if rng.between(0, 3) == 0 { rng.between(2, 6) } else { 1 };
+            let bodies: Vec<Vec<u8>> = (0..count).map(|_| self.next_body(&mut rng)).collect();
             // Any error means that the program is gone.
-            let Ok(answer) = client.ask(&self.address, send(&queue, &bodies)).await else { return };
-            if answer.code == response::FLUSH_SLAVE_TIMEOUT {
-                self.journal.not_confirmed();
+            let Ok(response) = client.ask(&self.address, send_command(&queue, &bodies)).await else { return };
+            if response.code == response::FLUSH_SLAVE_TIMEOUT {
+                self.journal.record_unconfirmed();
                 continue;
             }
-            assert_eq!(answer.code, response::SUCCESS, "{:?}", answer.remark);
-            let told = SendResponse::decode(&answer.ext).unwrap();
-            let ids: Vec<&str> = told.msg_id.split(',').collect();
+            assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
+            let send_result = SendResponse::decode(&response.ext).unwrap();
+            let ids: Vec<&str> = send_result.msg_id.split(',').collect();
             assert_eq!(ids.len(), bodies.len());
-            for (number, (id, body)) in ids.iter().zip(bodies).enumerate() {
-                let message = Acknowledged { id: (*id).to_owned(), body };
-                self.journal.acknowledged(queue.clone(), told.queue_offset + number as i64, message);
+            for (index, (id, body)) in ids.iter().zip(bodies).enumerate() {
+                let message = AckedMessage { id: (*id).to_owned(), body };
+                self.journal.record_ack(queue.clone(), send_result.queue_offset + index as i64, message);
             }
         }
     }
 
     /// A body that no other message has, of a few bytes or of some pages.
-    fn body(&mut self, draws: &mut Draws) -> Vec<u8> {
+    fn next_body(&mut self, rng: &mut SeededRng) -> Vec<u8> {
         self.sent += 1;
         let mut body = format!("{}-{}-", self.name, self.sent).into_bytes();
-        let padding = if draws.between(0, 9) == 0 { draws.between(4_000, 40_000) } else { draws.between(0, 300) };
-        body.resize(body.len() + padding, draws.next() as u8);
+        let padding = if rng.between(0, 9) == 0 { rng.between(4_000, 40_000) } else { rng.between(0, 300) };
+        body.resize(body.len() + padding, rng.next() as u8);
         body
     }
 }
 
 /// The topics of the load.
-pub fn topic(number: usize) -> String {
-    format!("crash-{number}")
+pub fn topic(index: usize) -> String {
+    format!("crash-{index}")
 }
 
-fn send(queue: &Queue, bodies: &[Vec<u8>]) -> Command {
+fn send_command(queue: &Queue, bodies: &[Vec<u8>]) -> Command {
     let batch = bodies.len() > 1;
     let code = if batch { request::SEND_BATCH_MESSAGE } else { request::SEND_MESSAGE_V2 };
     let mut command = Command { code, ..Command::default() };
-    header(&queue.topic, queue.id, None, batch).encode_v2(&mut command.ext);
+    send_header(&queue.topic, queue.id, None, batch).encode_v2(&mut command.ext);
     command.body = if batch {
         let mut encoded = BytesMut::new();
         for body in bodies {
@@ -115,7 +115,7 @@ fn send(queue: &Queue, bodies: &[Vec<u8>]) -> Command {
     command
 }
 
-fn header<'a>(topic: &'a str, queue: i32, properties: Option<&'a str>, batch: bool) -> SendRequest<'a> {
+fn send_header<'a>(topic: &'a str, queue: i32, properties: Option<&'a str>, batch: bool) -> SendRequest<'a> {
     SendRequest {
         producer_group: "crash",
         topic,
@@ -147,18 +147,18 @@ pub async fn create_topic(client: &Peer, broker: &str, topic: &str, queues: i32)
 }
 
 /// How many queues a topic has.
-pub async fn queues_of(client: &Peer, broker: &str, topic: &str) -> Outcome<i32> {
+pub async fn queue_count(client: &Peer, broker: &str, topic: &str) -> Outcome<i32> {
     let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
     TopicRequest { topic }.encode(&mut command.ext);
-    let answer = client.call(broker, command).await?;
-    let config: TopicConfig = json::from_java(&answer.body.to_bytes())?;
+    let response = client.call(broker, command).await?;
+    let config: TopicConfig = json::from_java(&response.body.to_bytes())?;
     Ok(config.write_queue_nums)
 }
 
 /// Sends a message with delay level 1 to queue 0.
 pub async fn send_delayed(client: &Peer, broker: &str, topic: &str, body: &str) -> Outcome<()> {
     let mut command = Command { code: request::SEND_MESSAGE_V2, ..Command::default() };
-    header(topic, 0, Some("DELAY\u{1}1\u{2}"), false).encode_v2(&mut command.ext);
+    send_header(topic, 0, Some("DELAY\u{1}1\u{2}"), false).encode_v2(&mut command.ext);
     command.body = Bytes::copy_from_slice(body.as_bytes()).into();
     client.call(broker, command).await?;
     Ok(())

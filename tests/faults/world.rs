@@ -8,17 +8,17 @@ use std::process::Command;
 use crate::support::{Outcome, skip};
 
 /// Set in the world.
-const INSIDE: &str = "CLUSTER_WORLD";
+const INSIDE_ENV_VAR: &str = "CLUSTER_WORLD";
 
 /// Everything ends with the test.
-const OWN: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+const UNSHARE_FLAGS: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 /// For those who are not root outside.
-const OWN_ROOT: [&str; 2] = ["--user", "--map-root-user"];
+const USER_NAMESPACE_FLAGS: [&str; 2] = ["--user", "--map-root-user"];
 
 /// Runs `body`, which is the test of this name, in a world of its own. A machine that does not allow it, or that lacks unshare or ip, skips
 /// the test.
-pub fn of_its_own(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
-    if std::env::var_os(INSIDE).is_some() {
+pub fn run_isolated(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
+    if std::env::var_os(INSIDE_ENV_VAR).is_some() {
         return body();
     }
     let Some(mut command) = unshare() else {
@@ -26,25 +26,25 @@ pub fn of_its_own(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<()>
         return Ok(());
     };
     let output =
-        command.arg(std::env::current_exe()?).args(["--exact", test, "--nocapture"]).env(INSIDE, "1").output()?;
-    let told = String::from_utf8_lossy(&output.stdout);
-    println!("{told}{}", String::from_utf8_lossy(&output.stderr));
+        command.arg(std::env::current_exe()?).args(["--exact", test, "--nocapture"]).env(INSIDE_ENV_VAR, "1").output()?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
     // A name that no test has would pass without a test.
-    let passed = output.status.success() && told.contains(" 1 passed");
+    let passed = output.status.success() && stdout.contains(" 1 passed");
     if passed { Ok(()) } else { Err(format!("{test}: {}", output.status).into()) }
 }
 
 /// The command that makes a world, by root's right or by that of a user namespace.
 fn unshare() -> Option<Command> {
-    let worlds = [OWN.to_vec(), [&OWN_ROOT[..], &OWN].concat()];
+    let flag_sets = [UNSHARE_FLAGS.to_vec(), [&USER_NAMESPACE_FLAGS[..], &UNSHARE_FLAGS].concat()];
     let command = |flags: &[&str]| {
         let mut command = Command::new("unshare");
         command.args(flags);
         command
     };
     let works = |flags: &&Vec<&str>| {
-        let tried = command(flags).args(["ip", "tuntap", "add", "mode", "tun", "name", "probe"]).output();
-        tried.is_ok_and(|output| output.status.success())
+        let probe = command(flags).args(["ip", "tuntap", "add", "mode", "tun", "name", "probe"]).output();
+        probe.is_ok_and(|output| output.status.success())
     };
-    worlds.iter().find(works).map(|flags| command(flags))
+    flag_sets.iter().find(works).map(|flags| command(flags))
 }

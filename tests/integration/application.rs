@@ -17,10 +17,10 @@ const TOPIC: &str = "Application";
 const PRODUCERS: usize = 3;
 
 /// From an answer to the next message, and from one look at a queue to the next.
-const REST: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Java: `sendMsgTimeout`.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Application {
     shared: Arc<Shared>,
@@ -32,102 +32,102 @@ struct Shared {
     namesrv: String,
     /// What each broker name has acknowledged.
     sent: Mutex<BTreeMap<String, BTreeSet<String>>>,
-    stops: AtomicBool,
+    stopping: AtomicBool,
 }
 
 /// Reads the queue of each broker name from its begin.
 struct Consumer {
     peer: Peer,
     shared: Arc<Shared>,
-    read: BTreeMap<String, Vec<String>>,
+    received: BTreeMap<String, Vec<String>>,
 }
 
 impl Application {
     /// Begins to use these broker names.
-    pub fn start(namesrv: &str, names: &[&str]) -> Application {
-        let shared = Shared { namesrv: namesrv.to_owned(), sent: Mutex::default(), stops: AtomicBool::new(false) };
+    pub fn start(namesrv: &str, broker_names: &[&str]) -> Application {
+        let shared = Shared { namesrv: namesrv.to_owned(), sent: Mutex::default(), stopping: AtomicBool::new(false) };
         let shared = Arc::new(shared);
         let consumer = tokio::spawn(Consumer::new(&shared).run());
         let mut application = Application { shared, producers: Vec::new(), consumer };
-        names.iter().for_each(|name| application.uses(name));
+        broker_names.iter().for_each(|name| application.add_producers(name));
         application
     }
 
     /// Sends to one more.
-    pub fn uses(&mut self, name: &str) {
+    pub fn add_producers(&mut self, name: &str) {
         self.shared.sent(|sent| sent.insert(name.to_owned(), BTreeSet::new()));
         let producer = |number| tokio::spawn(Arc::clone(&self.shared).produce(name.to_owned(), number));
         self.producers.extend((0..PRODUCERS).map(producer));
     }
 
     /// Waits until so many more messages are acknowledged by a broker name.
-    pub async fn goes_on(&self, name: &str, count: usize) {
+    pub async fn wait_for_acks(&self, name: &str, count: usize) {
         let acknowledged = || self.shared.sent(|sent| sent[name].len());
-        let enough = acknowledged() + count;
-        until(&format!("{name} takes {count} more messages"), || async { acknowledged() >= enough }).await;
+        let target = acknowledged() + count;
+        until(&format!("{name} takes {count} more messages"), || async { acknowledged() >= target }).await;
     }
 
     /// Ends it. Everything that was acknowledged is found by the consumer, and what that has seen is still there, in its place.
-    pub async fn finish(self) -> Sent {
-        self.shared.stops.store(true, Ordering::Relaxed);
+    pub async fn finish(self) -> AckedMessages {
+        self.shared.stopping.store(true, Ordering::Relaxed);
         for producer in self.producers {
             producer.await.unwrap();
         }
-        let sent = Sent(self.shared.sent(|sent| sent.clone()));
+        let sent = AckedMessages(self.shared.sent(|sent| sent.clone()));
         let mut consumer = self.consumer.await.unwrap();
-        consumer.find(&sent).await;
-        let mut again = Consumer::new(&self.shared);
-        again.find(&sent).await;
-        for (name, first) in &consumer.read {
-            let both = first.len().min(again.read[name].len());
-            assert!(first[..both] == again.read[name][..both], "{name}: other messages than before");
+        consumer.read_until_complete(&sent).await;
+        let mut fresh_consumer = Consumer::new(&self.shared);
+        fresh_consumer.read_until_complete(&sent).await;
+        for (name, first) in &consumer.received {
+            let common_len = first.len().min(fresh_consumer.received[name].len());
+            assert!(first[..common_len] == fresh_consumer.received[name][..common_len], "{name}: other messages than before");
         }
         sent
     }
 }
 
 /// All that was acknowledged, by broker name.
-pub struct Sent(BTreeMap<String, BTreeSet<String>>);
+pub struct AckedMessages(BTreeMap<String, BTreeSet<String>>);
 
-impl Sent {
+impl AckedMessages {
     /// All of a broker name is at one of its brokers, too.
-    pub async fn is_at(&self, name: &str, broker: &str) {
-        let (peer, mut found) = (Peer::new(), Vec::new());
+    pub async fn assert_stored_on(&self, name: &str, broker: &str) {
+        let (peer, mut bodies) = (Peer::new(), Vec::new());
         let reading = async {
-            while lacks(&found, &self.0[name]) > 0 {
-                read_on(&peer, broker, &mut found).await;
+            while missing_count(&bodies, &self.0[name]) > 0 {
+                pull_more(&peer, broker, &mut bodies).await;
             }
         };
-        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "{broker} has {} messages only", found.len());
+        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "{broker} has {} messages only", bodies.len());
     }
 }
 
 impl Shared {
-    fn sent<T>(&self, with: impl FnOnce(&mut BTreeMap<String, BTreeSet<String>>) -> T) -> T {
-        with(&mut self.sent.lock().unwrap_or_else(PoisonError::into_inner))
+    fn sent<T>(&self, action: impl FnOnce(&mut BTreeMap<String, BTreeSet<String>>) -> T) -> T {
+        action(&mut self.sent.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn stops(&self) -> bool {
-        self.stops.load(Ordering::Relaxed)
+    fn stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
     }
 
     /// Each message again until it is acknowledged, at the master that was there last, then at the one that the NameServer names.
     async fn produce(self: Arc<Shared>, name: String, number: usize) {
-        let (peer, mut known) = (Peer::new(), None);
+        let (peer, mut cached_master) = (Peer::new(), None);
         for message in 0.. {
             let body = format!("{number}-{message}");
-            while !send(&peer, &mut known, &body).await {
-                if self.stops() {
+            while !send(&peer, &mut cached_master, &body).await {
+                if self.stopping() {
                     return;
                 }
-                tokio::time::sleep(REST).await;
-                known = self.master(&peer, &name).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+                cached_master = self.master(&peer, &name).await;
             }
             self.sent(|sent| sent.get_mut(&name).unwrap().insert(body));
-            if self.stops() {
+            if self.stopping() {
                 return;
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -137,9 +137,9 @@ impl Shared {
     }
 }
 
-async fn send(peer: &Peer, known: &mut Option<String>, body: &str) -> bool {
-    let Some(master) = known else { return false };
-    let is_sent = matches!(tokio::time::timeout(PATIENCE, peer.send(master, TOPIC, body)).await, Ok(Ok(_)));
+async fn send(peer: &Peer, cached_master: &mut Option<String>, body: &str) -> bool {
+    let Some(master) = cached_master else { return false };
+    let is_sent = matches!(tokio::time::timeout(REQUEST_TIMEOUT, peer.send(master, TOPIC, body)).await, Ok(Ok(_)));
     if !is_sent {
         peer.hang_up(master);
     }
@@ -147,62 +147,62 @@ async fn send(peer: &Peer, known: &mut Option<String>, body: &str) -> bool {
 }
 
 /// The next messages after those that were found.
-async fn read_on(peer: &Peer, broker: &str, found: &mut Vec<String>) {
-    let from = QueueOffset(i64::try_from(found.len()).unwrap());
-    let more = match tokio::time::timeout(PATIENCE, peer.pull(broker, TOPIC, from)).await {
-        Ok(Ok(more)) => more,
+async fn pull_more(peer: &Peer, broker: &str, bodies: &mut Vec<String>) {
+    let from = QueueOffset(i64::try_from(bodies.len()).unwrap());
+    let batch = match tokio::time::timeout(REQUEST_TIMEOUT, peer.pull(broker, TOPIC, from)).await {
+        Ok(Ok(batch)) => batch,
         Ok(Err(_)) | Err(_) => {
             peer.hang_up(broker);
             Vec::new()
         }
     };
-    if more.is_empty() {
-        tokio::time::sleep(REST).await;
+    if batch.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    found.extend(more);
+    bodies.extend(batch);
 }
 
 /// How many of these are not among those that were found, or a few less.
-fn lacks(found: &[String], sent: &BTreeSet<String>) -> usize {
-    if found.len() < sent.len() {
-        return sent.len() - found.len();
+fn missing_count(bodies: &[String], sent: &BTreeSet<String>) -> usize {
+    if bodies.len() < sent.len() {
+        return sent.len() - bodies.len();
     }
-    let found: BTreeSet<&String> = found.iter().collect();
-    sent.iter().filter(|body| !found.contains(body)).count()
+    let bodies: BTreeSet<&String> = bodies.iter().collect();
+    sent.iter().filter(|body| !bodies.contains(body)).count()
 }
 
 impl Consumer {
     fn new(shared: &Arc<Shared>) -> Consumer {
-        Consumer { peer: Peer::new(), shared: Arc::clone(shared), read: BTreeMap::new() }
+        Consumer { peer: Peer::new(), shared: Arc::clone(shared), received: BTreeMap::new() }
     }
 
     async fn run(mut self) -> Consumer {
-        while !self.shared.stops() {
-            self.look().await;
+        while !self.shared.stopping() {
+            self.poll_masters().await;
         }
         self
     }
 
     /// What is new at each master.
-    async fn look(&mut self) {
+    async fn poll_masters(&mut self) {
         for name in self.shared.sent(|sent| sent.keys().cloned().collect::<Vec<_>>()) {
             match self.shared.master(&self.peer, &name).await {
-                Some(master) => read_on(&self.peer, &master, self.read.entry(name).or_default()).await,
-                None => tokio::time::sleep(REST).await,
+                Some(master) => pull_more(&self.peer, &master, self.received.entry(name).or_default()).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    async fn find(&mut self, sent: &Sent) {
+    async fn read_until_complete(&mut self, sent: &AckedMessages) {
         let missing = |read: &BTreeMap<String, Vec<String>>| {
-            sent.0.iter().map(|(name, sent)| lacks(read.get(name).map_or(&[], Vec::as_slice), sent)).sum::<usize>()
+            sent.0.iter().map(|(name, sent)| missing_count(read.get(name).map_or(&[], Vec::as_slice), sent)).sum::<usize>()
         };
-        let finding = async {
-            while missing(&self.read) > 0 {
-                self.look().await;
+        let reading = async {
+            while missing(&self.received) > 0 {
+                self.poll_masters().await;
             }
         };
-        let found = tokio::time::timeout(DEADLINE, finding).await;
-        assert!(found.is_ok(), "{} acknowledged messages are out of sight", missing(&self.read));
+        let result = tokio::time::timeout(DEADLINE, reading).await;
+        assert!(result.is_ok(), "{} acknowledged messages are out of sight", missing(&self.received));
     }
 }

@@ -11,7 +11,7 @@ use crate::support::{Outcome, broker_table, configuration, free_port};
 pub struct Child {
     process: Process,
     stdout: BufReader<ChildStdout>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Child {
@@ -22,16 +22,16 @@ impl Child {
     }
 
     pub fn start_with(tables: &str) -> Outcome<Child> {
-        let folder = tempfile::tempdir()?;
-        let file = folder.path().join("container.toml");
-        std::fs::write(&file, configuration(folder.path(), free_port(), free_port(), tables))?;
+        let dir = tempfile::tempdir()?;
+        let file = dir.path().join("container.toml");
+        std::fs::write(&file, configuration(dir.path(), free_port(), free_port(), tables))?;
         let mut process = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(["--log", "warn", "-c"])
             .arg(&file)
             .stdout(Stdio::piped())
             .spawn()?;
         let stdout = process.stdout.take().ok_or("no stdout")?;
-        Ok(Child { process, stdout: BufReader::new(stdout), folder })
+        Ok(Child { process, stdout: BufReader::new(stdout), dir })
     }
 
     pub fn id(&self) -> u32 {
@@ -39,19 +39,19 @@ impl Child {
     }
 
     /// With `container.toml` and all data.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Reads the table to its last line, or to the end of a process that does not start; returns it.
     pub fn wait_until_ready(&mut self) -> Outcome<String> {
-        let mut table = String::new();
-        while self.stdout.read_line(&mut table)? > 0 {
-            if table.lines().last().is_some_and(|line| line.contains(" brokers serve after ")) {
+        let mut banner = String::new();
+        while self.stdout.read_line(&mut banner)? > 0 {
+            if banner.lines().last().is_some_and(|line| line.contains(" brokers serve after ")) {
                 break;
             }
         }
-        Ok(table)
+        Ok(banner)
     }
 
     /// SIGTERM, and the end.
@@ -62,7 +62,7 @@ impl Child {
     }
 
     /// The end of a process that ends by itself.
-    pub fn ended(mut self) -> Outcome<ExitStatus> {
+    pub fn wait_for_exit(mut self) -> Outcome<ExitStatus> {
         Ok(self.process.wait()?)
     }
 }

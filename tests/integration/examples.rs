@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-fn check(name: &str, says: &[&str]) {
+fn assert_example_prints(name: &str, expected: &[&str]) {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["run", "--quiet", "--locked", "--example", name]).current_dir(env!("CARGO_MANIFEST_DIR"));
     if !cfg!(debug_assertions) {
@@ -11,60 +11,60 @@ fn check(name: &str, says: &[&str]) {
     let output = cargo.output().unwrap_or_else(|error| panic!("cargo does not run: {error}"));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{name}: {}\n{text}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
-    for words in says {
-        assert!(text.contains(words), "{name} does not say {words:?}:\n{text}");
+    for fragment in expected {
+        assert!(text.contains(fragment), "{name} does not say {fragment:?}:\n{text}");
     }
 }
 
 #[test]
 fn two_masters() {
-    check("two_masters", &["knows 2 masters", "hello 2 from broker-a", "hello 2 from broker-b", "both stopped"]);
+    assert_example_prints("two_masters", &["knows 2 masters", "hello 2 from broker-a", "hello 2 from broker-b", "both stopped"]);
 }
 
 #[test]
 fn embed() {
-    check("embed", &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"]);
+    assert_example_prints("embed", &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"]);
 }
 
 #[test]
 fn java_conf() {
-    check("java_conf", &["the broker says brokerRole=ASYNC_MASTER", "read back [\"a message\"]"]);
+    assert_example_prints("java_conf", &["the broker says brokerRole=ASYNC_MASTER", "read back [\"a message\"]"]);
 }
 
 #[test]
 fn add_remove() {
-    check("add_remove", &["has already been added", "it still has [\"to a broker that came later\"]"]);
+    assert_example_prints("add_remove", &["has already been added", "it still has [\"to a broker that came later\"]"]);
 }
 
 #[test]
 fn scrape() {
-    check("scrape", &["/readyz 200", "\"state\": \"serving\"", "rocketmq_messages_in_total{"]);
+    assert_example_prints("scrape", &["/readyz 200", "\"state\": \"serving\"", "rocketmq_messages_in_total{"]);
 }
 
 #[test]
 fn crossed() {
-    let says = [
+    let expected = [
         "SEND_OK: broker-a and its slave have it",
         "consumers of broker-b go on at its slave: [\"1 to broker-b\", \"2 to broker-b\"]",
         "producers of broker-a go on, SEND_OK: [\"1 to broker-a\", \"2 to broker-a\", \"3 to broker-a\"]",
         "is back: broker-a's slave is 0 bytes behind, broker-b's slave is 0 bytes behind",
         "broker-a and broker-b after its return: code 0",
     ];
-    check("crossed", &says);
+    assert_example_prints("crossed", &expected);
 }
 
 #[test]
 fn controller() {
-    check("controller", &["a slave has taken over: SEND_OK", "the old master is back as a slave, and has [\"1\", "]);
+    assert_example_prints("controller", &["a slave has taken over: SEND_OK", "the old master is back as a slave, and has [\"1\", "]);
 }
 
 #[test]
 fn dledger() {
-    let says = [
+    let expected = [
         "SEND_OK: two of three members have it",
         ": code 0\nproducers go on at 127.0.0.1:",
         "it has [\"1\", \"2\", \"3\", \"4\"]",
         "DefaultCluster_broker-d_",
     ];
-    check("dledger", &says);
+    assert_example_prints("dledger", &expected);
 }

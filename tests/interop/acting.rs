@@ -9,12 +9,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::run::Running;
-use crate::server::{Broker, Peer, Server, peer};
+use crate::run::ClientProgram;
+use crate::server::{Broker, Implementation, Server, implementation_under_test};
 use crate::toolchain;
 
 /// What the members have in common.
-const MEMBER: &str = "totalReplicas=2\ninSyncReplicas=2\nminInSyncReplicas=1\nenableAutoInSyncReplicas=true\n\
+const COMMON_CONFIG: &str = "totalReplicas=2\ninSyncReplicas=2\nminInSyncReplicas=1\nenableAutoInSyncReplicas=true\n\
     enableSlaveActingMaster=true\nslaveReadEnable=true\nslaveTimeout=300000\n\
     brokerHeartbeatInterval=500\nsyncBrokerMemberGroupPeriod=1000\n";
 
@@ -29,87 +29,87 @@ const OLD_MASTER: &str = "brokerRole=SYNC_MASTER\nbrokerNotActiveTimeoutMillis=1
 const OLD_SLAVE: &str = "brokerRole=SLAVE\nbrokerNotActiveTimeoutMillis=15000\ncompatibleWithOldNameSrv=true\n";
 
 /// How a master goes away.
-enum End {
+enum MasterFailure {
     Killed,
     /// It answers nothing, its connections stand.
     Frozen,
 }
 
 #[test]
-fn our_slave_acts_for_a_java_master() {
-    act([Peer::Java, peer()], [MASTER, SLAVE], Some(Peer::Java), End::Killed);
+fn a_native_slave_acts_for_a_java_master() {
+    run_acting_master_scenario([Implementation::Java, implementation_under_test()], [MASTER, SLAVE], Some(Implementation::Java), MasterFailure::Killed);
 }
 
 #[test]
-fn a_java_slave_acts_for_our_master() {
-    act([peer(), Peer::Java], [MASTER, SLAVE], Some(peer()), End::Killed);
+fn a_java_slave_acts_for_a_native_master() {
+    run_acting_master_scenario([implementation_under_test(), Implementation::Java], [MASTER, SLAVE], Some(implementation_under_test()), MasterFailure::Killed);
 }
 
 /// Nobody else takes what comes due: it waits for its master.
 #[test]
-fn a_java_slave_acts_for_our_master_that_hangs() {
-    act([peer(), Peer::Java], [OLD_MASTER, OLD_SLAVE], None, End::Frozen);
+fn a_java_slave_acts_for_a_hung_native_master() {
+    run_acting_master_scenario([implementation_under_test(), Implementation::Java], [OLD_MASTER, OLD_SLAVE], None, MasterFailure::Frozen);
 }
 
 #[test]
-fn pops_go_on_at_our_slave_and_back_at_its_master() {
+fn pop_continues_on_a_native_slave_and_then_on_the_returning_master() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let namesrv = Server::java_namesrv(java, &folder(directory.path(), "names"));
+    let namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
     let [master, slave] = [(0, MASTER), (1, SLAVE)]
-        .map(|(id, role)| Broker::replica("broker-a", id, &[role, MEMBER].concat(), directory.path()));
-    let begin = |broker, name| Server::member(java, Peer::Ours, &folder(directory.path(), name), broker, &namesrv);
-    let (leading, following) = (begin(&master, "master-1"), begin(&slave, "slave"));
-    let mut clients = Running::java(java, &leading, "PopActing", &[&master.address(), &slave.address()]);
-    clients.wants("the master is gone", &[&leading, &following]);
-    drop(leading);
-    clients.done();
-    clients.wants("the master is back", &[&following]);
-    let leading = begin(&master, "master-2");
-    clients.done();
-    clients.ends(&[&leading, &following]);
+        .map(|(id, role)| Broker::replica("broker-a", id, &[role, COMMON_CONFIG].concat(), directory.path()));
+    let start_broker = |broker, name| Server::single_broker(java, Implementation::Native, &create_subdir(directory.path(), name), broker, &namesrv);
+    let (master_server, slave_server) = (start_broker(&master, "master-1"), start_broker(&slave, "slave"));
+    let mut clients = ClientProgram::java(java, &master_server, "PopActing", &[&master.address(), &slave.address()]);
+    clients.await_step("the master is gone", &[&master_server, &slave_server]);
+    drop(master_server);
+    clients.confirm_step();
+    clients.await_step("the master is back", &[&slave_server]);
+    let master_server = start_broker(&master, "master-2");
+    clients.confirm_step();
+    clients.expect_pass(&[&master_server, &slave_server]);
 }
 
 /// Runs the clients of Acting.java while the master goes and comes back.
-fn act(peers: [Peer; 2], roles: [&str; 2], other: Option<Peer>, end: End) {
+fn run_acting_master_scenario(peers: [Implementation; 2], roles: [&str; 2], escape_target: Option<Implementation>, failure: MasterFailure) {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let namesrv = Server::java_namesrv(java, &folder(directory.path(), "names"));
+    let namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
     let members =
-        [0, 1].map(|id| Broker::replica("broker-a", id, &[roles[id as usize], MEMBER].concat(), directory.path()));
-    let begin = |peer, broker: &Broker, name: &str| {
-        Server::member(java, peer, &folder(directory.path(), name), broker, &namesrv)
+        [0, 1].map(|id| Broker::replica("broker-a", id, &[roles[id as usize], COMMON_CONFIG].concat(), directory.path()));
+    let start_broker = |peer, broker: &Broker, name: &str| {
+        Server::single_broker(java, peer, &create_subdir(directory.path(), name), broker, &namesrv)
     };
-    let mut leading = begin(peers[0], &members[0], "master-1");
-    let beside = other.map(|peer| begin(peer, &Broker::new("broker-b", directory.path()), "other"));
+    let mut master_server = start_broker(peers[0], &members[0], "master-1");
+    let escape_server = escape_target.map(|peer| start_broker(peer, &Broker::new("broker-b", directory.path()), "other"));
 
     let mut addresses: Vec<String> = members.iter().map(Broker::address).collect();
-    addresses.extend(beside.iter().map(|server| server.brokers[0].address()));
+    addresses.extend(escape_server.iter().map(|server| server.brokers[0].address()));
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
-    if peers[1] == Peer::Ours && beside.is_some() {
+    if peers[1] == Implementation::Native && escape_server.is_some() {
         arguments.push("back");
     }
-    let mut clients = Running::java(java, &leading, "Acting", &arguments);
-    clients.wants("the slave is there", &[&leading]);
+    let mut clients = ClientProgram::java(java, &master_server, "Acting", &arguments);
+    clients.await_step("the slave is there", &[&master_server]);
     // A Java slave asks its master for the topics after a minute.
-    let [from, to] = [0, 1].map(|id: usize| folder(&members[id].store, "config").join("topics.json"));
+    let [from, to] = [0, 1].map(|id: usize| create_subdir(&members[id].store, "config").join("topics.json"));
     fs::copy(from, to).unwrap();
-    let following = begin(peers[1], &members[1], "slave");
-    clients.done();
-    clients.wants("the master is gone", &[&leading, &following]);
-    match end {
-        End::Killed => leading.kill(),
-        End::Frozen => leading.freeze(),
+    let slave_server = start_broker(peers[1], &members[1], "slave");
+    clients.confirm_step();
+    clients.await_step("the master is gone", &[&master_server, &slave_server]);
+    match failure {
+        MasterFailure::Killed => master_server.kill(),
+        MasterFailure::Frozen => master_server.freeze(),
     }
-    clients.done();
-    clients.wants("the master is back", &[&leading, &following]);
-    drop(leading);
-    let leading = begin(peers[0], &members[0], "master-2");
-    clients.done();
-    clients.ends(&[&leading, &following]);
+    clients.confirm_step();
+    clients.await_step("the master is back", &[&master_server, &slave_server]);
+    drop(master_server);
+    let master_server = start_broker(peers[0], &members[0], "master-2");
+    clients.confirm_step();
+    clients.expect_pass(&[&master_server, &slave_server]);
 }
 
-fn folder(directory: &Path, name: &str) -> PathBuf {
+fn create_subdir(directory: &Path, name: &str) -> PathBuf {
     let path = directory.join(name);
     fs::create_dir_all(&path).unwrap();
     path

@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::Path;
 
-use crate::server::{Broker, Peer, Server, peer};
+use crate::server::{Broker, Implementation, Server, implementation_under_test};
 use crate::{run, store_swap, toolchain};
 
 #[test]
-fn mqadmin_commands_answer() {
+fn mqadmin_commands_succeed() {
     let Some(java) = toolchain::java() else { return };
-    let server = Server::start(java, peer());
+    let server = Server::start(java, implementation_under_test());
     run::java(java, &server, "MqAdmin", &[&script("mqadmin.script")]);
 }
 
@@ -19,27 +19,27 @@ fn mqadmin_shows_timers_transactions_pops_and_traces() {
     let directory = tempfile::tempdir().unwrap();
     let conf = "traceTopicEnable=true\ntransactionTimeOut=500\ntransactionCheckInterval=500\ntransactionCheckMax=1";
     let server =
-        store_swap::start(java, peer(), directory.path(), &Broker::replica("broker-a", 0, conf, directory.path()));
+        store_swap::start(java, implementation_under_test(), directory.path(), &Broker::replica("broker-a", 0, conf, directory.path()));
     run::java(java, &server, "KindsAdmin", &[&script("kinds.script")]);
 }
 
 #[test]
 fn brokers_are_added_and_removed() {
     let Some(java) = toolchain::java() else { return };
-    let mut server = Server::start(java, peer());
-    if peer() == Peer::Java {
+    let mut server = Server::start(java, implementation_under_test());
+    if implementation_under_test() == Implementation::Java {
         server.add_java_container(java);
     }
     let broker = Broker::new("broker-c", server.directory());
     let conf = server.directory().join("broker-c.conf");
     fs::write(&conf, broker.properties(&server.namesrv)).unwrap();
-    let names = [
+    let variables = [
         format!("CONTAINER={}", server.container.as_ref().unwrap()),
         format!("CONF={}", conf.display()),
         format!("BROKER_C={}", broker.address()),
     ];
     let script = script("container.script");
-    run::java(java, &server, "MqAdmin", &[script.as_str(), &names[0], &names[1], &names[2]]);
+    run::java(java, &server, "MqAdmin", &[script.as_str(), &variables[0], &variables[1], &variables[2]]);
 }
 
 fn script(name: &str) -> String {

@@ -12,5 +12,5 @@ fn consumers_read() {
 #[test]
 fn consumers_share_queues() {
     let Some(java) = toolchain::java() else { return };
-    run::scenarios_at_stock_pace(java, &server::shared(java), &["rebalance"]);
+    run::scenarios_with_default_rebalance(java, &server::shared(java), &["rebalance"]);
 }

@@ -8,86 +8,86 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::json::from_java;
 use serde_json::Value;
 
-use crate::run::{self, Running};
-use crate::server::{Broker, Peer, Server, free_ports};
+use crate::run::{self, ClientProgram};
+use crate::server::{Broker, Implementation, Server, free_ports};
 use crate::support::{self, Outcome, until};
 use crate::toolchain::{self, Java};
 
 #[test]
-fn java_brokers_under_our_controllers() {
-    switch_twice(Peer::Ours, [Peer::Java, Peer::Java]);
+fn java_brokers_under_native_controllers() {
+    fail_over_and_back(Implementation::Native, [Implementation::Java, Implementation::Java]);
 }
 
 #[test]
-fn our_brokers_under_javas_controller() {
-    switch_twice(Peer::Java, [Peer::Ours, Peer::Ours]);
+fn native_brokers_under_a_java_controller() {
+    fail_over_and_back(Implementation::Java, [Implementation::Native, Implementation::Native]);
 }
 
 #[test]
-fn a_java_master_and_our_slave_under_our_controllers() {
-    switch_twice(Peer::Ours, [Peer::Java, Peer::Ours]);
+fn a_java_master_and_a_native_slave_under_native_controllers() {
+    fail_over_and_back(Implementation::Native, [Implementation::Java, Implementation::Native]);
 }
 
 #[test]
-fn our_master_and_a_java_slave_under_javas_controller() {
-    switch_twice(Peer::Java, [Peer::Ours, Peer::Java]);
+fn a_native_master_and_a_java_slave_under_a_java_controller() {
+    fail_over_and_back(Implementation::Java, [Implementation::Native, Implementation::Java]);
 }
 
 #[test]
-fn mqadmin_asks_and_steers_our_controllers() {
+fn mqadmin_queries_and_manages_native_controllers() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let (names, addresses) = start_controllers(java, Peer::Ours, 3, directory.path());
+    let (namesrv, addresses) = start_controllers(java, Implementation::Native, 3, directory.path());
     let [first, second] = replicas(&addresses, directory.path()).map(|replica| Broker { name: "broker-a", ..replica });
     let masters = vec![first, Broker::new("broker-b", directory.path())];
-    let server = Server::ours(&folder(directory.path(), "first"), masters, Some(&names.namesrv));
-    let _slave = Server::member(java, Peer::Ours, &folder(directory.path(), "second"), &second, &names);
+    let server = Server::native(&create_subdir(directory.path(), "first"), masters, Some(&namesrv.namesrv));
+    let _slave = Server::single_broker(java, Implementation::Native, &create_subdir(directory.path(), "second"), &second, &namesrv);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/java/controller.script");
     let (controller, second) = (format!("CONTROLLER={}", addresses[0]), format!("SECOND={}", second.address()));
     run::java(java, &server, "MqAdmin", &[script, &controller, &second]);
 }
 
 /// The first replica is master, is killed, comes back, and becomes master again.
-fn switch_twice(controllers: Peer, peers: [Peer; 2]) {
+fn fail_over_and_back(controllers: Implementation, peers: [Implementation; 2]) {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let size = if controllers == Peer::Ours { 3 } else { 1 };
-    let (mut names, addresses) = start_controllers(java, controllers, size, directory.path());
+    let size = if controllers == Implementation::Native { 3 } else { 1 };
+    let (mut namesrv, addresses) = start_controllers(java, controllers, size, directory.path());
     let brokers = replicas(&addresses, directory.path());
-    names.brokers.push(brokers[0].clone());
-    let begin = |number: usize, life: &str| {
-        Server::member(java, peers[number], &folder(directory.path(), life), &brokers[number], &names)
+    namesrv.brokers.push(brokers[0].clone());
+    let start_broker = |number: usize, incarnation: &str| {
+        Server::single_broker(java, peers[number], &create_subdir(directory.path(), incarnation), &brokers[number], &namesrv)
     };
     // A Java master that is deposed while it lives may acknowledge what no other replica has.
-    let way_back = if peers[1] == Peer::Ours { "electMaster" } else { "kill" };
+    let failback_method = if peers[1] == Implementation::Native { "electMaster" } else { "kill" };
 
-    let mut first = begin(0, "first");
-    let arguments = [&addresses[0], "broker-c", &brokers[0].address(), &brokers[1].address(), way_back];
-    let mut clients = Running::java(java, &names, "Switched", &arguments);
-    clients.wants("the second starts", &[&names, &first]);
-    let mut second = begin(1, "second");
-    clients.done();
-    clients.wants("the first is killed", &[&names, &first, &second]);
+    let mut first = start_broker(0, "first");
+    let arguments = [&addresses[0], "broker-c", &brokers[0].address(), &brokers[1].address(), failback_method];
+    let mut clients = ClientProgram::java(java, &namesrv, "Switched", &arguments);
+    clients.await_step("the second starts", &[&namesrv, &first]);
+    let mut second = start_broker(1, "second");
+    clients.confirm_step();
+    clients.await_step("the first is killed", &[&namesrv, &first, &second]);
     first.kill();
-    clients.done();
-    clients.wants("the first is back", &[&names, &first, &second]);
-    let first = begin(0, "first-again");
-    clients.done();
-    clients.wants("the second is killed", &[&names, &first, &second]);
+    clients.confirm_step();
+    clients.await_step("the first is back", &[&namesrv, &first, &second]);
+    let first = start_broker(0, "first-again");
+    clients.confirm_step();
+    clients.await_step("the second is killed", &[&namesrv, &first, &second]);
     second.kill();
-    clients.done();
-    clients.ends(&[&names, &first, &second]);
+    clients.confirm_step();
+    clients.expect_pass(&[&namesrv, &first, &second]);
 }
 
 /// Java keeps an epoch in which nothing was written and drops the next one, so as master it disowns bytes that it has.
 #[test]
-fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outcome<()> {
+fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() -> Outcome<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
-    let (names, addresses) = start_controllers(java, Peer::Ours, 1, directory.path());
+    let (namesrv, addresses) = start_controllers(java, Implementation::Native, 1, directory.path());
     let brokers = replicas(&addresses, directory.path());
-    let begin = |number: usize, peer, life| {
-        Server::member(java, peer, &folder(directory.path(), life), &brokers[number], &names)
+    let start_broker = |number: usize, peer, incarnation| {
+        Server::single_broker(java, peer, &create_subdir(directory.path(), incarnation), &brokers[number], &namesrv)
     };
     let runtime = tokio::runtime::Runtime::new()?;
     let group = Operator {
@@ -96,12 +96,12 @@ fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outco
         brokers: &brokers,
     };
 
-    let mut javas = begin(0, Peer::Java, "java");
+    let mut java_node = start_broker(0, Implementation::Java, "java");
     runtime.block_on(until("Java's is master", || async {
-        let answer = group.peer.call(group.controller, command(1004, "brokerName=broker-c", "")).await;
-        answer.is_ok_and(|answer| answer.ext.get("masterBrokerId").is_some())
+        let response = group.peer.call(group.controller, command(1004, "brokerName=broker-c", "")).await;
+        response.is_ok_and(|response| response.ext.get("masterBrokerId").is_some())
     }));
-    let ours = begin(1, Peer::Ours, "ours");
+    let native_node = start_broker(1, Implementation::Native, "ours");
     runtime.block_on(async {
         // The first time the epoch that Java keeps is its only one.
         for (master, message) in
@@ -113,15 +113,15 @@ fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outco
             }
         }
     });
-    assert!(ours.logs().contains("what only this copy has is set aside"), "{}", ours.logs());
+    assert!(native_node.logs().contains("what only this copy has is set aside"), "{}", native_node.logs());
     let epochs = |broker: &Broker| fs::read_to_string(broker.store.join("epochFileCheckpoint"));
     let before = epochs(&brokers[0])?;
     assert_eq!(epochs(&brokers[1])?, before);
 
     runtime.block_on(group.make_master(1));
-    javas.kill();
-    ours.stop();
-    let _swapped = (begin(1, Peer::Java, "java-again"), begin(0, Peer::Ours, "ours-again"));
+    java_node.kill();
+    native_node.stop();
+    let _swapped = (start_broker(1, Implementation::Java, "java-again"), start_broker(0, Implementation::Native, "ours-again"));
     for master in [1, 0] {
         runtime.block_on(group.make_master(master));
         runtime.block_on(group.send(master, "f"));
@@ -145,17 +145,17 @@ impl Operator<'_> {
         let (master, slave) = (self.brokers[number].address(), self.brokers[1 - number].address());
         let elect = command(1002, &format!("brokerName=broker-c brokerId={} designateElect=true", number + 1), "");
         let is_in_sync = || async {
-            let answer =
-                self.peer.ask(self.controller, elect.clone()).await.ok().filter(|answer| answer.code == 2011)?;
-            let set = from_java::<Value>(&answer.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
+            let response =
+                self.peer.ask(self.controller, elect.clone()).await.ok().filter(|response| response.code == 2011)?;
+            let sync_state_set_size = from_java::<Value>(&response.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
             // A Java slave would hear it from its NameServer, ten seconds later.
-            let source = self.peer.call(&master, command(906, "", "")).await.ok()?;
-            source.ext.get("masterHaAddress").filter(|address| !address.is_empty())?;
-            let follows = self.peer.ha_status(&master).await.ok()?.ha_connection_info.iter().any(|link| link.diff == 0);
-            if !follows {
-                self.peer.call(&slave, Command { code: 906, ext: source.ext, ..Command::default() }).await.ok()?;
+            let ha_info = self.peer.call(&master, command(906, "", "")).await.ok()?;
+            ha_info.ext.get("masterHaAddress").filter(|address| !address.is_empty())?;
+            let is_caught_up = self.peer.ha_status(&master).await.ok()?.ha_connection_info.iter().any(|link| link.diff == 0);
+            if !is_caught_up {
+                self.peer.call(&slave, Command { code: 906, ext: ha_info.ext, ..Command::default() }).await.ok()?;
             }
-            Some(set == 2 && follows)
+            Some(sync_state_set_size == 2 && is_caught_up)
         };
         until(&format!("replica {} is master of two", number + 1), || async { is_in_sync().await == Some(true) }).await;
     }
@@ -226,36 +226,36 @@ const REQUESTS: &[(i32, &str, &str, i32)] = &[
 ];
 
 #[test]
-fn our_controller_answers_as_javas_does_and_goes_on_with_its_log() -> Outcome<()> {
+fn a_native_controller_responds_like_java_and_takes_over_its_log() -> Outcome<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
-    let (mut server, javas) = start_controllers(java, Peer::Java, 1, &folder(directory.path(), "java"));
-    let (_ours, ours) = start_controllers(java, Peer::Ours, 1, &folder(directory.path(), "ours"));
-    let (one, two) = (address(), address());
+    let (mut server, java_node) = start_controllers(java, Implementation::Java, 1, &create_subdir(directory.path(), "java"));
+    let (_native_server, native_node) = start_controllers(java, Implementation::Native, 1, &create_subdir(directory.path(), "ours"));
+    let (one, two) = (free_address(), free_address());
     tokio::runtime::Runtime::new()?.block_on(async {
         let peer = support::Peer::new();
         for (code, fields, body, expected) in REQUESTS {
             let request = command(*code, &fields.replace("ONE", &one).replace("TWO", &two), body);
-            let (wanted, found) = (peer.ask(&javas[0], request.clone()).await?, peer.ask(&ours[0], request).await?);
-            let what = format!("{code} {fields} {body}: {wanted:?} {found:?}");
-            assert_eq!((wanted.code, found.code), (*expected, *expected), "{what}");
+            let (java_response, native_response) = (peer.ask(&java_node[0], request.clone()).await?, peer.ask(&native_node[0], request).await?);
+            let context = format!("{code} {fields} {body}: {java_response:?} {native_response:?}");
+            assert_eq!((java_response.code, native_response.code), (*expected, *expected), "{context}");
             if matches!(expected, 0 | 2011) {
-                let json = |answer: &Command| from_java::<Value>(&answer.body.to_bytes()).ok();
-                assert!(wanted.ext.iter().all(|(name, value)| found.ext.get(name) == Some(value)), "{what}");
-                assert_eq!(json(&wanted), json(&found), "{what}");
+                let json = |response: &Command| from_java::<Value>(&response.body.to_bytes()).ok();
+                assert!(java_response.ext.iter().all(|(name, value)| native_response.ext.get(name) == Some(value)), "{context}");
+                assert_eq!(json(&java_response), json(&native_response), "{context}");
             }
         }
-        let knows = || async {
+        let controller_state = || async {
             let peer = support::Peer::new();
-            let groups = peer.call(&javas[0], command(1006, "", r#"["b","gone"]"#)).await.ok()?;
+            let groups = peer.call(&java_node[0], command(1006, "", r#"["b","gone"]"#)).await.ok()?;
             let groups = from_java::<Value>(&groups.body.to_bytes()).ok()?.to_string().replace("true", "false");
-            Some((groups, peer.call(&javas[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned()))
+            Some((groups, peer.call(&java_node[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned()))
         };
-        let before = knows().await.ok_or("Java does not answer")?;
+        let before = controller_state().await.ok_or("Java does not answer")?;
         server.kill();
-        server.add_process(java, Peer::Ours, "", &server.directory().join("n0.conf"));
-        until("ours leads", || async { knows().await.is_some() }).await;
-        assert_eq!(knows().await, Some(before), "all but who is alive");
+        server.add_process(java, Implementation::Native, "", &server.directory().join("n0.conf"));
+        until("ours leads", || async { controller_state().await.is_some() }).await;
+        assert_eq!(controller_state().await, Some(before), "all but who is alive");
         Ok(())
     })
 }
@@ -263,19 +263,19 @@ fn our_controller_answers_as_javas_does_and_goes_on_with_its_log() -> Outcome<()
 /// Two replicas with what Java's `conf/controller` has.
 fn replicas(addresses: &[String], directory: &Path) -> [Broker; 2] {
     // No master is taken for dead because the machine is busy. A Java slave asks for its first byte with its first heartbeat.
-    let more = format!(
+    let extra_config = format!(
         "enableControllerMode=true\ncontrollerAddr={}\nallAckInSyncStateSet=true\nbrokerRole=SLAVE\nbrokerId=-1\n\
          controllerHeartBeatTimeoutMills=120000\nhaMaxTimeSlaveNotCatchup=120000\nhaSendHeartbeatInterval=200\nregisterNameServerPeriod=10000",
         addresses.join(";")
     );
-    [1, 2].map(|id| Broker::replica("broker-c", id, &more, directory))
+    [1, 2].map(|id| Broker::replica("broker-c", id, &extra_config, directory))
 }
 
 /// A NameServer with the first Controller inside, and a process for each further one; with their addresses, once one of them leads.
-fn start_controllers(java: &Java, peer: Peer, size: usize, directory: &Path) -> (Server, Vec<String>) {
-    let directory = folder(directory, "controllers");
+fn start_controllers(java: &Java, peer: Implementation, size: usize, directory: &Path) -> (Server, Vec<String>) {
+    let directory = create_subdir(directory, "controllers");
     let (port, home) = (free_ports(&[0]), directory.display());
-    let addresses: Vec<String> = (0..size).map(|_| address()).collect();
+    let addresses: Vec<String> = (0..size).map(|_| free_address()).collect();
     let peers: Vec<String> =
         addresses.iter().enumerate().map(|(number, address)| format!("n{number}-{address}")).collect();
     let mut server = Server::empty(&directory, format!("127.0.0.1:{port}"), Vec::new());
@@ -314,11 +314,11 @@ fn command(code: i32, fields: &str, body: &str) -> Command {
     command
 }
 
-fn address() -> String {
+fn free_address() -> String {
     format!("127.0.0.1:{}", free_ports(&[0]))
 }
 
-fn folder(directory: &Path, name: &str) -> PathBuf {
+fn create_subdir(directory: &Path, name: &str) -> PathBuf {
     let path = directory.join(name);
     fs::create_dir_all(&path).unwrap();
     path

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::server::{Broker, Peer, Server, free_ports, skip_with_java_peer};
+use crate::server::{Broker, Implementation, Server, free_ports, skip_with_java_peer};
 use crate::toolchain::Java;
 use crate::{run, toolchain};
 
 /// Small files, so that there are several; offsets are written soon.
-const FILES: &str = "mappedFileSizeCommitLog=1048576\nflushConsumerOffsetInterval=1000";
+const STORE_CONFIG: &str = "mappedFileSizeCommitLog=1048576\nflushConsumerOffsetInterval=1000";
 const NAME: &str = "broker-a";
 
 #[test]
-fn a_dledger_log_of_java_becomes_an_ordinary_one() {
+fn a_java_dledger_log_is_imported_as_a_plain_commit_log() {
     if skip_with_java_peer() {
         return;
     }
@@ -25,46 +25,46 @@ fn a_dledger_log_of_java_becomes_an_ordinary_one() {
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
     let moved = directory.path().join("moved").display().to_string();
-    let roots = written_by_java(java, directory.path(), &manifest, &moved);
-    let before: Vec<_> = roots.iter().map(|root| content(root)).collect();
+    let roots = write_java_stores(java, directory.path(), &manifest, &moved);
+    let before: Vec<_> = roots.iter().map(|root| fingerprint_files(root)).collect();
 
-    for (number, peer) in [Peer::Ours, Peer::Java].into_iter().enumerate() {
-        let folder = folder(directory.path(), &format!("imported-{number}"));
-        let broker = Broker { store: folder.join("store"), ..Broker::replica(NAME, 0, FILES, &folder) };
+    for (number, peer) in [Implementation::Native, Implementation::Java].into_iter().enumerate() {
+        let dir = create_subdir(directory.path(), &format!("imported-{number}"));
+        let broker = Broker { store: dir.join("store"), ..Broker::replica(NAME, 0, STORE_CONFIG, &dir) };
         let output = import(&roots, &broker.store);
         assert!(output.status.success(), "{output:?}");
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        println!("{}{said}", String::from_utf8_lossy(&output.stderr));
-        assert!(said.contains("mappedFileSizeCommitLog = 1048576"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        println!("{}{printed}", String::from_utf8_lossy(&output.stderr));
+        assert!(printed.contains("mappedFileSizeCommitLog = 1048576"), "{printed}");
         assert!(fs::read_dir(broker.store.join("commitlog")).unwrap().count() > 1, "several files");
         let server = match peer {
-            Peer::Ours => Server::ours(&folder, vec![broker], None),
-            Peer::Java => {
-                let mut server = Server::java_namesrv(java, &folder);
+            Implementation::Native => Server::native(&dir, vec![broker], None),
+            Implementation::Java => {
+                let mut server = Server::java_namesrv(java, &dir);
                 server.add_java_brokers(java, vec![broker]);
                 server
             }
         };
         run::java(java, &server, "StoreReader", &[&manifest, "moved"]);
         run::java(java, &server, "Moved", &["after", &moved]);
-        if peer == Peer::Ours {
+        if peer == Implementation::Native {
             server.stop();
         }
     }
-    let after: Vec<_> = roots.iter().map(|root| content(root)).collect();
+    let after: Vec<_> = roots.iter().map(|root| fingerprint_files(root)).collect();
     assert!(before == after, "an import changes nothing of what it reads");
 }
 
 /// A Java group writes, is refused to the importer while it runs, and is killed. Returns the roots of its members.
-fn written_by_java(java: &Java, directory: &Path, manifest: &str, moved: &str) -> Vec<PathBuf> {
+fn write_java_stores(java: &Java, directory: &Path, manifest: &str, moved: &str) -> Vec<PathBuf> {
     let brokers = members(directory);
-    let names = folder(directory, "names");
+    let names = create_subdir(directory, "names");
     let mut namesrv = Server::java_namesrv(java, &names);
     // Clients find one master.
     namesrv.brokers.push(brokers[0].clone());
     let start = |number: usize| {
-        let folder = folder(directory, &format!("member-{number}"));
-        Server::member(java, Peer::Java, &folder, &brokers[number], &namesrv)
+        let dir = create_subdir(directory, &format!("member-{number}"));
+        Server::single_broker(java, Implementation::Java, &dir, &brokers[number], &namesrv)
     };
     let mut servers: Vec<Server> = (0..brokers.len()).map(start).collect();
     run::java(java, &namesrv, "StoreWriter", &[manifest, "1500", "7", "undelayed"]);
@@ -73,8 +73,8 @@ fn written_by_java(java: &Java, directory: &Path, manifest: &str, moved: &str) -
     let names: Vec<String> = fs::read_to_string(moved).unwrap().lines().map(str::to_owned).collect();
     await_offsets(&roots, &names);
     let refused = import(&roots, &directory.join("too-early"));
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("its broker still runs"), "{refused:?}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && printed.contains("its broker still runs"), "{refused:?}");
     servers.iter_mut().for_each(Server::kill);
     roots
 }
@@ -98,11 +98,11 @@ fn members(directory: &Path) -> Vec<Broker> {
     let size: u32 = std::env::var("INTEROP_IMPORT_MEMBERS").map_or(1, |size| size.parse().unwrap());
     let peers: Vec<String> = (0..size).map(|number| format!("n{number}-127.0.0.1:{}", free_ports(&[0]))).collect();
     let member = |number: u32| {
-        let more = format!(
-            "{FILES}\nenableDLegerCommitLog=true\ndLegerGroup={NAME}\ndLegerPeers={}\ndLegerSelfId=n{number}",
+        let extra_config = format!(
+            "{STORE_CONFIG}\nenableDLegerCommitLog=true\ndLegerGroup={NAME}\ndLegerPeers={}\ndLegerSelfId=n{number}",
             peers.join(";")
         );
-        Broker::replica(NAME, number, &more, directory)
+        Broker::replica(NAME, number, &extra_config, directory)
     };
     (0..size).map(member).collect()
 }
@@ -118,11 +118,11 @@ fn import(roots: &[PathBuf], to: &Path) -> Output {
 }
 
 /// Every file below a folder: when it was changed, and what is in it unless it is one of the huge and mostly empty ones.
-fn content(root: &Path) -> BTreeMap<PathBuf, (SystemTime, u64, u32)> {
-    let (mut waiting, mut files) = (vec![root.to_owned()], BTreeMap::new());
-    while let Some(path) = waiting.pop() {
+fn fingerprint_files(root: &Path) -> BTreeMap<PathBuf, (SystemTime, u64, u32)> {
+    let (mut pending, mut files) = (vec![root.to_owned()], BTreeMap::new());
+    while let Some(path) = pending.pop() {
         if path.is_dir() {
-            waiting.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else {
             let metadata = fs::metadata(&path).unwrap();
             let crc = if metadata.len() > 16 << 20 { 0 } else { crc32fast::hash(&fs::read(&path).unwrap()) };
@@ -132,7 +132,7 @@ fn content(root: &Path) -> BTreeMap<PathBuf, (SystemTime, u64, u32)> {
     files
 }
 
-fn folder(directory: &Path, name: &str) -> PathBuf {
+fn create_subdir(directory: &Path, name: &str) -> PathBuf {
     let path = directory.join(name);
     fs::create_dir_all(&path).unwrap();
     path

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::run::Running;
+use crate::run::ClientProgram;
 use crate::server::{Server, skip_with_java_peer};
 use crate::toolchain;
 
@@ -12,25 +12,25 @@ use crate::toolchain;
 const SENT: usize = 8;
 
 #[test]
-fn it_sends_to_and_consumes_from_the_master_and_the_dledger_group() {
-    let Some(told) = run("examples/first", "First.java") else { return };
-    assert!(received(&told).len() >= SENT, "{told}");
+fn the_first_example_sends_and_consumes_on_the_master_and_the_dledger_group() {
+    let Some(output) = run("examples/first", "First.java") else { return };
+    assert!(received_lines(&output).len() >= SENT, "{output}");
     for broker in ["broker-a", "broker-d"] {
-        let sent = told.lines().filter(|line| line.starts_with("SEND_OK") && line.contains(broker)).count();
-        let consumed = received(&told).into_iter().filter(|line| line.ends_with(broker)).count();
-        assert!(sent > 0 && sent == consumed, "{broker}: {sent} sent, {consumed} consumed\n{told}");
+        let sent = output.lines().filter(|line| line.starts_with("SEND_OK") && line.contains(broker)).count();
+        let consumed = received_lines(&output).into_iter().filter(|line| line.ends_with(broker)).count();
+        assert!(sent > 0 && sent == consumed, "{broker}: {sent} sent, {consumed} consumed\n{output}");
     }
 }
 
-fn received(told: &str) -> Vec<&str> {
-    told.lines().filter(|line| line.starts_with("world ")).collect()
+fn received_lines(output: &str) -> Vec<&str> {
+    output.lines().filter(|line| line.starts_with("world ")).collect()
 }
 
 #[test]
 fn the_grpc_client_receives_what_it_sent() {
-    let Some(told) = run("examples/grpc", "Hello.java") else { return };
-    let id = told.lines().find_map(|line| line.split_once("sent ")).expect(&told).1;
-    assert!(told.contains(&format!("received {id}: hello, gRPC")), "{told}");
+    let Some(output) = run("examples/grpc", "Hello.java") else { return };
+    let id = output.lines().find_map(|line| line.split_once("sent ")).expect(&output).1;
+    assert!(output.contains(&format!("received {id}: hello, gRPC")), "{output}");
 }
 
 /// What the example in this folder prints.
@@ -39,19 +39,19 @@ fn run(example: &str, program: &str) -> Option<String> {
         return None;
     }
     toolchain::java()?;
-    let _turn = toolchain::maven_turn();
-    let server = Server::shipped();
-    let folder = server.directory().join(example);
-    fs::create_dir_all(&folder).unwrap();
+    let _maven_guard = toolchain::lock_maven();
+    let server = Server::with_built_in_config();
+    let dir = server.directory().join(example);
+    fs::create_dir_all(&dir).unwrap();
     for name in [program, "pom.xml"] {
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(example).join(name)).unwrap();
         let text =
             text.replace("127.0.0.1:9876", &server.namesrv).replace("127.0.0.1:8081", server.grpc.as_ref().unwrap());
-        fs::write(folder.join(name), text).unwrap();
+        fs::write(dir.join(name), text).unwrap();
     }
     let mut command = command(example);
     command.current_dir(server.directory());
-    Some(Running::start(command, &server).succeeds(&[&server]))
+    Some(ClientProgram::start(command, &server).expect_success(&[&server]))
 }
 
 /// The command of README that runs the example.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::server::{self, Broker, peer};
+use crate::server::{self, Broker, implementation_under_test};
 use crate::store_swap::start;
 use crate::{run, toolchain};
 
@@ -12,16 +12,16 @@ fn go_client_sends_and_consumes() {
     let server = server::shared(java);
     let mut command = Command::new(go);
     command.args([&server.namesrv, "GoTopic", "50"]).env("HOME", server.directory());
-    run::verdict(command, &server);
+    run::assert_passes(command, &server);
 }
 
 #[test]
-fn go_client_filters_asks_and_leaves_traces() {
+fn go_client_supports_filters_request_reply_and_traces() {
     let (Some(java), Some(go)) = (toolchain::java(), toolchain::go()) else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker = Broker::replica("broker-a", 0, "traceTopicEnable=true", directory.path());
-    let server = start(java, peer(), directory.path(), &broker);
+    let server = start(java, implementation_under_test(), directory.path(), &broker);
     let mut command = Command::new(go);
     command.args([&server.namesrv, "Go", "10", "kinds"]).env("HOME", server.directory());
-    run::verdict(command, &server);
+    run::assert_passes(command, &server);
 }

@@ -12,6 +12,6 @@ fn brokers_are_used_through_a_java_namesrv() {
     let directory = tempfile::tempdir().unwrap();
     let namesrv = Server::java_namesrv(java, directory.path());
     let brokers = vec![Broker::new("broker-a", directory.path()), Broker::new("broker-b", directory.path())];
-    let server = Server::ours(directory.path(), brokers, Some(&namesrv.namesrv));
+    let server = Server::native(directory.path(), brokers, Some(&namesrv.namesrv));
     run::scenarios(java, &server, &["send", "consume.tags", "consume.goes_on", "admin.delete_topic"]);
 }

@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mqcontainer::env::Program;
+use mqcontainer::env::ChildProcess;
 use mqcontainer::observe::catalogue::{self, Family, Kind};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command as Request;
@@ -34,7 +34,7 @@ const CONTAINERS: usize = 3;
 const MESSAGE_BYTES_MAX: usize = 65_536;
 
 /// What Prometheus counts when it does not take a sample as it was scraped.
-const DROPPED: [&str; 6] = [
+const DROPPED_SAMPLE_COUNTERS: [&str; 6] = [
     "prometheus_target_scrapes_sample_duplicate_timestamp_total",
     "prometheus_target_scrapes_sample_out_of_order_total",
     "prometheus_target_scrapes_sample_out_of_bounds_total",
@@ -44,21 +44,21 @@ const DROPPED: [&str; 6] = [
 ];
 
 /// Labels and value of each series of an answer.
-type Answer = Vec<(BTreeMap<String, String>, f64)>;
+type QueryResult = Vec<(BTreeMap<String, String>, f64)>;
 
 struct Prometheus {
-    program: Program,
+    program: ChildProcess,
     address: SocketAddr,
 }
 
 impl Prometheus {
     /// Watches these addresses as the example says, with a second for each of its minutes.
-    async fn start(folder: &Path, targets: &[String]) -> Outcome<Prometheus> {
+    async fn start(dir: &Path, targets: &[String]) -> Outcome<Prometheus> {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/prometheus");
         let rules = fs::read_to_string(examples.join("alerts.yml"))?;
-        let sooner =
+        let shorten_duration =
             |line: &str| if line.trim().starts_with("for: ") { line.replace('m', "s") } else { line.to_owned() };
-        fs::write(folder.join("sooner.yml"), rules.lines().map(sooner).collect::<Vec<_>>().join("\n"))?;
+        fs::write(dir.join("sooner.yml"), rules.lines().map(shorten_duration).collect::<Vec<_>>().join("\n"))?;
         let mut text = fs::read_to_string(examples.join("prometheus.yml"))?;
         let rules = format!("{}\n  - sooner.yml", examples.join("alerts.yml").display());
         for (from, to) in [
@@ -69,19 +69,19 @@ impl Prometheus {
             assert!(text.contains(from), "no {from} in the example:\n{text}");
             text = text.replace(from, to);
         }
-        fs::write(folder.join("prometheus.yml"), text)?;
+        fs::write(dir.join("prometheus.yml"), text)?;
         let address = SocketAddr::from(([127, 0, 0, 1], free_ports(&[0])));
         let mut command = Command::new("prometheus");
-        command.arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data").current_dir(folder);
-        let program = Program::start(
+        command.arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data").current_dir(dir);
+        let program = ChildProcess::start(
             command.arg(format!("--web.listen-address={address}")).arg("--log.level=warn"),
-            &folder.join("prometheus.log"),
+            &dir.join("prometheus.log"),
         )?;
         let mut prometheus = Prometheus { program, address };
         let deadline = Instant::now() + DEADLINE;
         while get(address, "/-/ready").await.map(|(status, _)| status).ok() != Some(200) {
-            let is_alive = !prometheus.program.has_ended() && Instant::now() < deadline;
-            assert!(is_alive, "Prometheus does not become ready:\n{}", prometheus.program.said());
+            let is_alive = !prometheus.program.has_exited() && Instant::now() < deadline;
+            assert!(is_alive, "Prometheus does not become ready:\n{}", prometheus.program.output());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(prometheus)
@@ -89,11 +89,11 @@ impl Prometheus {
 
     async fn api(&self, path: &str) -> Outcome<Value> {
         let (status, body) = get(self.address, &format!("/api/v1/{path}")).await?;
-        let answer: Value = serde_json::from_str(&body)?;
-        if status == 200 { Ok(answer["data"].clone()) } else { Err(format!("{path}: {status} {body}").into()) }
+        let result: Value = serde_json::from_str(&body)?;
+        if status == 200 { Ok(result["data"].clone()) } else { Err(format!("{path}: {status} {body}").into()) }
     }
 
-    async fn ask(&self, query: &str) -> Outcome<Answer> {
+    async fn query(&self, query: &str) -> Outcome<QueryResult> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let data = self.api(&format!("query?query={encoded}")).await?;
         let series = |series: &Value| {
@@ -106,63 +106,63 @@ impl Prometheus {
 
     /// Waits until the only series of an answer has this value.
     async fn until(&self, query: &str, value: f64) {
-        let is_it = |answer: Answer| answer.iter().map(|(_, found)| *found).eq([value]);
-        until(&format!("{query} is {value}"), || async { self.ask(query).await.is_ok_and(is_it) }).await;
+        let is_match = |result: QueryResult| result.iter().map(|(_, candidate)| *candidate).eq([value]);
+        until(&format!("{query} is {value}"), || async { self.query(query).await.is_ok_and(is_match) }).await;
     }
 
     /// Waits until an alert fires, or is over, for a series with this label.
     async fn until_alert(&self, alert: &str, fires: bool, (name, value): (&str, &str)) {
-        let what = format!("{alert} of {name}={value} {}", if fires { "fires" } else { "is over" });
-        until(&what, || async {
+        let description = format!("{alert} of {name}={value} {}", if fires { "fires" } else { "is over" });
+        until(&description, || async {
             let Ok(data) = self.api("alerts").await else { return false };
-            let of_series = |found: &&Value| found["labels"]["alertname"] == alert && found["labels"][name] == value;
-            let mut found = data["alerts"].as_array().into_iter().flatten().filter(of_series);
-            if fires { found.any(|found| found["state"] == "firing") } else { found.next().is_none() }
+            let is_match = |candidate: &&Value| candidate["labels"]["alertname"] == alert && candidate["labels"][name] == value;
+            let mut candidate = data["alerts"].as_array().into_iter().flatten().filter(is_match);
+            if fires { candidate.any(|candidate| candidate["state"] == "firing") } else { candidate.next().is_none() }
         })
         .await;
     }
 
     /// Each query of docs/operations/monitoring.md has the series that stand beside it, 0 where they say 0.
-    async fn answers_as_the_page_says(&self) -> Outcome<()> {
-        let page = include_str!("../../docs/operations/monitoring.md");
-        let (_, table) = page.split_once("## Common queries").ok_or("no such part")?;
+    async fn assert_documented_queries(&self) -> Outcome<()> {
+        let manual = include_str!("../../docs/operations/monitoring.md");
+        let (_, table) = manual.split_once("## Common queries").ok_or("no such part")?;
         let (table, _) = table.split_once("\n## ").ok_or("no end")?;
         let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
-        let mut asked = 0;
+        let mut query_count = 0;
         for (question, rest) in rows.skip(1) {
-            let (queries, answers) = rest.rsplit_once(" | ").ok_or(question)?;
+            let (queries, expected_results) = rest.rsplit_once(" | ").ok_or(question)?;
             let code = |text: &'static str| text.split('`').skip(1).step_by(2).filter(|code| !code.starts_with('/'));
-            for (query, expected) in code(queries).zip(code(answers)) {
-                let answer = self.ask(query).await?;
+            for (query, expected) in code(queries).zip(code(expected_results)) {
+                let result = self.query(query).await?;
                 println!("{query}");
-                answer.iter().for_each(|(labels, value)| println!("  {labels:?} {value}"));
+                result.iter().for_each(|(labels, value)| println!("  {labels:?} {value}"));
                 let (labels, value) = expected.rsplit_once("} ").ok_or(expected)?;
                 let labels: Vec<(&str, &str)> =
                     labels[1..].split(", ").filter_map(|label| label.trim_end_matches('"').split_once("=\"")).collect();
-                let is_it = |(found, number): &(BTreeMap<String, String>, f64)| {
-                    labels.iter().all(|(name, value)| found.get(*name).is_some_and(|found| found == value))
+                let is_match = |(candidate, number): &(BTreeMap<String, String>, f64)| {
+                    labels.iter().all(|(name, value)| candidate.get(*name).is_some_and(|candidate| candidate == value))
                         && (*number == 0.0) == (value == "0")
                 };
-                assert!(answer.iter().any(is_it), "{question} {query}: not {expected} but {answer:?}");
-                asked += 1;
+                assert!(result.iter().any(is_match), "{question} {query}: not {expected} but {result:?}");
+                query_count += 1;
             }
         }
-        assert!(asked > 8, "{asked} queries");
+        assert!(query_count > 8, "{query_count} queries");
         Ok(())
     }
 
     /// All samples of all scrapes are there, and containers that were not stopped have answered since then; all rules could be evaluated.
-    async fn took_everything(&self, killed: &str, since: Instant) -> Outcome<()> {
-        let left = "max_over_time((scrape_samples_scraped - scrape_samples_post_metric_relabeling)[1h:1s])";
-        let left = self.ask(left).await?;
-        assert!(left.len() == CONTAINERS && left.iter().all(|(_, samples)| *samples == 0.0), "{left:?}");
+    async fn assert_no_samples_dropped(&self, killed: &str, since: Instant) -> Outcome<()> {
+        let dropped = "max_over_time((scrape_samples_scraped - scrape_samples_post_metric_relabeling)[1h:1s])";
+        let dropped = self.query(dropped).await?;
+        assert!(dropped.len() == CONTAINERS && dropped.iter().all(|(_, samples)| *samples == 0.0), "{dropped:?}");
         // On a busy machine a scrape may take longer than the second it has.
-        let refused = format!("up{{instance!=\"{killed}\"}} == 0 and on (instance) scrape_duration_seconds < 0.9");
-        let refused = self.ask(&format!("count_over_time(({refused})[{}s:1s])", since.elapsed().as_secs())).await?;
-        assert!(refused.is_empty(), "{refused:?}");
-        let (_, own) = get(self.address, "/metrics").await?;
-        for name in DROPPED {
-            let value = own.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let failed_scrapes = format!("up{{instance!=\"{killed}\"}} == 0 and on (instance) scrape_duration_seconds < 0.9");
+        let failed_scrapes = self.query(&format!("count_over_time(({failed_scrapes})[{}s:1s])", since.elapsed().as_secs())).await?;
+        assert!(failed_scrapes.is_empty(), "{failed_scrapes:?}");
+        let (_, self_metrics) = get(self.address, "/metrics").await?;
+        for name in DROPPED_SAMPLE_COUNTERS {
+            let value = self_metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             assert_eq!(value, Some("0"), "{name}");
         }
         let rules = self.api("rules").await?;
@@ -173,29 +173,29 @@ impl Prometheus {
     }
 
     /// Those of the container that was killed, and of the two brokers that were taken away and added again.
-    async fn saw_counters_go_back_only_with_restarts(&self, killed: &str) -> Outcome<()> {
+    async fn assert_counters_reset_only_on_restart(&self, killed: &str) -> Outcome<()> {
         let names = |family: &&Family| match family.kind {
             Kind::Counter => vec![family.name.to_owned()],
             Kind::Histogram => ["_bucket", "_sum", "_count"].map(|part| family.name.to_owned() + part).into(),
             Kind::Gauge => Vec::new(),
         };
-        let (mut restarted, mut wrong) = (BTreeSet::new(), Vec::new());
+        let (mut restarted, mut unexpected) = (BTreeSet::new(), Vec::new());
         for name in catalogue::ALL.iter().flat_map(names) {
-            for (labels, times) in self.ask(&format!("resets({name}[1h]) > 0")).await? {
+            for (labels, resets) in self.query(&format!("resets({name}[1h]) > 0")).await? {
                 let label = |name: &str| labels.get(name).map(String::as_str).unwrap_or_default();
-                let who = match (label("instance"), label("node_id"), label("broker_id")) {
+                let broker = match (label("instance"), label("node_id"), label("broker_id")) {
                     (instance, ..) if instance == killed => "b",
                     (_, "d", "0") => "d",
                     (_, "a", "1") => "slave of a",
                     _ => "",
                 };
-                if who.is_empty() || times > 1.0 {
-                    wrong.push(format!("{name} {labels:?}: {times}"));
+                if broker.is_empty() || resets > 1.0 {
+                    unexpected.push(format!("{name} {labels:?}: {resets}"));
                 }
-                restarted.insert(who);
+                restarted.insert(broker);
             }
         }
-        assert!(wrong.is_empty(), "{wrong:#?}");
+        assert!(unexpected.is_empty(), "{unexpected:#?}");
         // The others have counted little before.
         assert!(restarted.contains("b"), "{restarted:?}");
         Ok(())
@@ -204,20 +204,20 @@ impl Prometheus {
 
 /// Three containers, whether they run or not.
 struct Fleet {
-    folder: PathBuf,
+    dir: PathBuf,
     namesrv: u16,
     /// For the container's own requests.
     admin: [u16; CONTAINERS],
     http: [u16; CONTAINERS],
-    running: [Option<Program>; CONTAINERS],
+    running: [Option<ChildProcess>; CONTAINERS],
 }
 
 impl Fleet {
-    fn new(folder: &Path) -> Fleet {
-        let ports = |distances: &[i32]| std::array::from_fn(|_| free_ports(distances));
+    fn new(dir: &Path) -> Fleet {
+        let ports = |port_offsets: &[i32]| std::array::from_fn(|_| free_ports(port_offsets));
         let (admin, http) = (ports(&[-2, 0]), ports(&[0]));
         Fleet {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             namesrv: free_ports(&[0]),
             admin,
             http,
@@ -227,24 +227,24 @@ impl Fleet {
 
     /// Starts one with these brokers.
     fn start(&mut self, number: usize, brokers: &[&Broker]) -> Outcome<()> {
-        let (folder, namesrv) = (self.folder.display(), self.namesrv);
-        let inside = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{folder}/kvConfig.json\"\n");
+        let (dir, namesrv) = (self.dir.display(), self.namesrv);
+        let namesrv_table = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n");
         let mut text = format!(
             "[container]\nlistenPort = {}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"127.0.0.1:{namesrv}\"\n\
              [http]\nlisten = \"127.0.0.1:{}\"\n{}",
             self.admin[number],
             self.http[number],
-            if number == 0 { &inside } else { "" }
+            if number == 0 { &namesrv_table } else { "" }
         );
         for broker in brokers {
             text += &format!("[[broker]]\ninclude = \"{}\"\n", broker.conf.display());
         }
-        let file = self.folder.join(format!("container-{number}.toml"));
+        let file = self.dir.join(format!("container-{number}.toml"));
         fs::write(&file, text)?;
         let mut command = mqcontainer();
         command.args(["run", "-c"]).arg(&file);
-        let log = self.folder.join(format!("container-{number}.log"));
-        self.running[number] = Some(Program::start(&mut command, &log)?);
+        let log = self.dir.join(format!("container-{number}.log"));
+        self.running[number] = Some(ChildProcess::start(&mut command, &log)?);
         Ok(())
     }
 
@@ -257,11 +257,11 @@ impl Fleet {
     }
 
     /// `mqcontainer bench` against all of them, until it is dropped.
-    fn bench(&self, what: &str, topic: &str, more: &[&str]) -> Outcome<Program> {
+    fn bench(&self, subcommand: &str, topic: &str, extra_args: &[&str]) -> Outcome<ChildProcess> {
         let mut command = mqcontainer();
-        command.args(["bench", what, "--namesrv", &format!("127.0.0.1:{}", self.namesrv), "--topic", topic]).args(more);
-        command.args(["--warmup", "0s", "--duration", "1h"]).current_dir(&self.folder);
-        Ok(Program::start(&mut command, &self.folder.join(format!("{what}.log")))?)
+        command.args(["bench", subcommand, "--namesrv", &format!("127.0.0.1:{}", self.namesrv), "--topic", topic]).args(extra_args);
+        command.args(["--warmup", "0s", "--duration", "1h"]).current_dir(&self.dir);
+        Ok(ChildProcess::start(&mut command, &self.dir.join(format!("{subcommand}.log")))?)
     }
 }
 
@@ -276,14 +276,14 @@ struct Broker {
 }
 
 impl Broker {
-    fn new(folder: &Path, name: &str, id: u32) -> Outcome<Broker> {
-        let (port, conf) = (free_ports(&[-2, 0, 1]), folder.join(format!("{name}-{id}.conf")));
+    fn new(dir: &Path, name: &str, id: u32) -> Outcome<Broker> {
+        let (port, conf) = (free_ports(&[-2, 0, 1]), dir.join(format!("{name}-{id}.conf")));
         let role = if id == 0 { "ASYNC_MASTER" } else { "SLAVE" };
         let text = format!(
             "brokerClusterName=DefaultCluster\nbrokerName={name}\nbrokerId={id}\nbrokerRole={role}\nlistenPort={port}\n\
              brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nstorePathRootDir={}/{name}-{id}\nmappedFileSizeCommitLog=16777216\n\
              maxMessageSize={MESSAGE_BYTES_MAX}\n",
-            folder.display()
+            dir.display()
         );
         fs::write(&conf, text)?;
         Ok(Broker { port, conf })
@@ -295,23 +295,23 @@ impl Broker {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
-    if skip_with_java_peer() || !toolchain::present("prometheus", "--version") {
+async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Outcome<()> {
+    if skip_with_java_peer() || !toolchain::is_installed("prometheus", "--version") {
         return Ok(());
     }
-    let folder = tempfile::tempdir()?;
-    let broker = |name, id| Broker::new(folder.path(), name, id);
+    let dir = tempfile::tempdir()?;
+    let broker = |name, id| Broker::new(dir.path(), name, id);
     let (a, slave, b, c, d) = (broker("a", 0)?, broker("a", 1)?, broker("b", 0)?, broker("c", 0)?, broker("d", 0)?);
     let e = broker("e", 0)?;
-    let (client, mut fleet) = (Peer::new(), Fleet::new(folder.path()));
+    let (client, mut fleet) = (Peer::new(), Fleet::new(dir.path()));
     fleet.start(0, &[&a])?;
     fleet.start(1, &[&b, &e])?;
     fleet.start(2, &[&c, &slave])?;
     let (killed, admin) = (fleet.instance(1), fleet.admin(2));
-    let prometheus = Prometheus::start(folder.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
+    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
     prometheus.until("sum(mqcontainer_broker_up)", 5.0).await;
     prometheus.until("sum(mqcontainer_replicas_in_sync)", 1.0).await;
-    let all_there = Instant::now();
+    let all_up_at = Instant::now();
     until_routed(&client, &fleet, "TBW102").await;
     let sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
@@ -322,7 +322,7 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     fleet.running[1] = None;
     prometheus.until_alert("ContainerGone", true, ("instance", &killed)).await;
     prometheus.until_alert("BrokerGone", true, ("node_id", "b")).await;
-    let taken = TcpListener::bind(b.address())?;
+    let occupied_port = TcpListener::bind(b.address())?;
     fleet.start(1, &[&b, &e])?;
     prometheus.until_alert("BrokerDown", true, ("node_id", "b")).await;
     prometheus.until_alert("ContainerGone", false, ("instance", &killed)).await;
@@ -332,14 +332,14 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     assert_eq!(client.remove_broker_id(&admin, "a", 1).await?.code, 0);
     assert_eq!(client.add_broker(&admin, &d.conf).await?.code, 0);
     assert!(client.send(&a.address(), "orders", &"x".repeat(2 * MESSAGE_BYTES_MAX)).await.is_err());
-    bury(&client, &a.address()).await?;
+    send_to_dead_letter_queue(&client, &a.address()).await?;
     prometheus.until_alert("ReplicaBehind", true, ("node_id", "a")).await;
     prometheus.until_alert("SendsFailing", true, ("reason", "illegal")).await;
     prometheus.until_alert("LagGrowing", true, ("consumer_group", "billing")).await;
-    prometheus.answers_as_the_page_says().await?;
+    prometheus.assert_documented_queries().await?;
 
     // The backlog stops growing here, so that even a slow consumer catches up.
-    drop((taken, sends));
+    drop((occupied_port, sends));
     until_routed(&client, &fleet, "orders").await;
     let _sends = fleet.bench("send", "orders", &["--rate", "40", "--connections", "2"])?;
     let _billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
@@ -352,8 +352,8 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     prometheus.until_alert("ReplicaBehind", false, ("node_id", "a")).await;
     prometheus.until_alert("LagGrowing", false, ("consumer_group", "billing")).await;
     prometheus.until("sum(mqcontainer_broker_up)", 6.0).await;
-    prometheus.took_everything(&killed, all_there).await?;
-    prometheus.saw_counters_go_back_only_with_restarts(&killed).await
+    prometheus.assert_no_samples_dropped(&killed, all_up_at).await?;
+    prometheus.assert_counters_reset_only_on_restart(&killed).await
 }
 
 /// Waits until the route of `topic` has all four initial masters. `mqcontainer bench` reads the route only once, so it
@@ -373,7 +373,7 @@ async fn until_routed(client: &Peer, fleet: &Fleet, topic: &str) {
 }
 
 /// A consumer gives a message up.
-async fn bury(client: &Peer, broker: &str) -> Outcome<()> {
+async fn send_to_dead_letter_queue(client: &Peer, broker: &str) -> Outcome<()> {
     let sent = client.call(broker, send_command("orders", None, Bytes::from_static(b"cannot be read"))).await?;
     let (_, offset) = message_id::decode(SendResponse::decode(&sent.ext)?.msg_id).ok_or("no message id")?;
     let mut command = Request { code: request::CONSUMER_SEND_MSG_BACK, ..Request::default() };

@@ -7,7 +7,7 @@ use std::io::{Seek, Write};
 use std::process::Command;
 
 use mqcontainer::observe::catalogue::{self, Kind, Scope};
-use mqcontainer::observe::exposition::{Buckets, Exposition, Format, Owner, Rendering};
+use mqcontainer::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse};
 use mqcontainer::observe::recorder::ProcessMetrics;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command as Request;
@@ -29,17 +29,17 @@ fn new_findings(response: &[u8]) -> Outcome<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promtool_reports_nothing_new_about_a_container() -> Outcome<()> {
-    if !toolchain::present("promtool", "--version") {
+    if !toolchain::is_installed("promtool", "--version") {
         return Ok(());
     }
-    let (folder, [broker, controller, proxy]) = (tempfile::tempdir()?, [(); 3].map(|()| free_port()));
+    let (dir, [broker, controller, proxy]) = (tempfile::tempdir()?, [(); 3].map(|()| free_port()));
     let tables = format!(
         "{}[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{controller}\"\ncontrollerStorePath = \"{}\"\n\
          [proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {proxy}\nremotingListenPort = 0\n",
         broker_table("a", broker),
-        folder.path().join("controller").display()
+        dir.path().join("controller").display()
     );
-    let (running, client) = (Running::start_in(folder, &tables, |env| env).await?, Peer::new());
+    let (running, client) = (Running::start_in(dir, &tables, |env| env).await?, Peer::new());
     client.send(&format!("127.0.0.1:{broker}"), "T", "m").await?;
     let metadata = Request { code: request::CONTROLLER_GET_METADATA_INFO, ..Request::default() };
     client.ask(&format!("127.0.0.1:{controller}"), metadata).await?;
@@ -58,28 +58,28 @@ async fn promtool_reports_nothing_new_about_a_container() -> Outcome<()> {
 
 #[test]
 fn promtool_reports_nothing_new_about_any_series_of_the_catalogue() -> Outcome<()> {
-    if !toolchain::present("promtool", "--version") {
+    if !toolchain::is_installed("promtool", "--version") {
         return Ok(());
     }
-    let every_family = |page: &mut Exposition| {
-        let owner = Owner::new(["cluster", "broker", "a", "0", "ASYNC_MASTER"]);
+    let every_family = |exposition: &mut Exposition| {
+        let owner = OwnerLabels::new(["cluster", "broker", "a", "0", "ASYNC_MASTER"]);
         for family in catalogue::ALL {
             let (owner, labels) = ((family.scope != Scope::Process).then_some(&owner), family.labels);
             match family.kind {
                 Kind::Histogram => {
-                    page.histogram(family, owner, labels, Buckets { bounds: &[1], counts: &[1, 0], sum: 1.0 });
+                    exposition.histogram(family, owner, labels, Buckets { bounds: &[1], counts: &[1, 0], sum: 1.0 });
                 }
-                Kind::Counter | Kind::Gauge => page.add(family, owner, labels, 1.0),
+                Kind::Counter | Kind::Gauge => exposition.add(family, owner, labels, 1.0),
             }
         }
     };
-    let response = Rendering::new(Format::Text, &ProcessMetrics::default(), vec![Box::new(every_family)]);
+    let response = ScrapeResponse::new(Format::Text, &ProcessMetrics::default(), vec![Box::new(every_family)]);
     let response: Vec<u8> = response.flatten().collect();
     assert_eq!(new_findings(&response)?, [""; 0]);
-    for wrong in
+    for invalid in
         ["# HELP new_milliseconds Wrong unit.\n# TYPE new_milliseconds gauge\nnew_milliseconds 1\n", "unclosed{ 1\n"]
     {
-        assert!(!new_findings(&[&response, wrong.as_bytes()].concat())?.is_empty(), "{wrong}");
+        assert!(!new_findings(&[&response, invalid.as_bytes()].concat())?.is_empty(), "{invalid}");
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::{run, server, toolchain};
 
 #[test]
-fn who_asks_gets_the_answer() {
+fn a_requester_receives_the_reply() {
     let Some(java) = toolchain::java() else { return };
     run::scenarios(java, &server::shared(java), &["reply"]);
 }

@@ -44,14 +44,14 @@ pub fn scenarios(java: &Java, server: &Server, names: &[&str]) {
 }
 
 /// As `scenarios`, but with the client's own pace of rebalancing.
-pub fn scenarios_at_stock_pace(java: &Java, server: &Server, names: &[&str]) {
+pub fn scenarios_with_default_rebalance(java: &Java, server: &Server, names: &[&str]) {
     for class_path in [&java.client_5_5_0, &java.client_4_9_8] {
         client(class_path, server, "Scenarios", &[&[MESSAGE_DELAY_LEVEL, "threads=6"], names].concat(), &[]);
     }
 }
 
 /// Runs scenarios of 5.5.0, named with blanks between them, whose producers and consumers take a Proxy for their NameServer.
-pub fn scenarios_through(java: &Java, server: &Server, proxy: &str, tls: bool, names: &str) {
+pub fn scenarios_through_proxy(java: &Java, server: &Server, proxy: &str, tls: bool, names: &str) {
     let arguments: Vec<&str> = [MESSAGE_DELAY_LEVEL, "threads=3"].into_iter().chain(names.split(' ')).collect();
     let flags = [FAST_REBALANCE, &format!("-Dinterop.proxy={proxy}"), &format!("-Dtls.enable={tls}")];
     client(&java.client_5_5_0, server, "Scenarios", &arguments, &flags);
@@ -63,7 +63,7 @@ pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) {
 }
 
 fn client(class_path: &str, server: &Server, program: &str, arguments: &[&str], flags: &[&str]) {
-    verdict(command(class_path, server, program, arguments, flags), server);
+    assert_passes(command(class_path, server, program, arguments, flags), server);
 }
 
 fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str], flags: &[&str]) -> Command {
@@ -83,95 +83,95 @@ fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str],
 }
 
 /// Runs a program to its end. It must exit with 0 and print at least one PASS and no FAIL.
-pub fn verdict(command: Command, server: &Server) {
-    Running::start(command, server).ends(&[server]);
+pub fn assert_passes(command: Command, server: &Server) {
+    ClientProgram::start(command, server).expect_pass(&[server]);
 }
 
 /// A program that says in between what the test has to do with the servers.
-pub struct Running {
+pub struct ClientProgram {
     command: Command,
-    child: Killed,
+    child: KillOnDrop,
     log: PathBuf,
     deadline: Instant,
 }
 
-impl Running {
+impl ClientProgram {
     /// Starts one of our Java programs: `program namesrvAddr arguments`.
-    pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) -> Running {
-        Running::start(command(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]), server)
+    pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) -> ClientProgram {
+        ClientProgram::start(command(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]), server)
     }
 
     /// Starts a program.
-    pub fn start(mut command: Command, server: &Server) -> Running {
+    pub fn start(mut command: Command, server: &Server) -> ClientProgram {
         let log = server.log_file("client");
         let file = File::create(&log).unwrap();
         command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
-        let child = Killed(command.spawn().expect("start the client"));
-        Running { command, child, log, deadline: Instant::now() + DEADLINE }
+        let child = KillOnDrop(command.spawn().expect("start the client"));
+        ClientProgram { command, child, log, deadline: Instant::now() + DEADLINE }
     }
 
     /// Waits until it wants this of one of so many servers, and says which.
-    pub fn wants_one(&mut self, what: &str, count: usize, servers: &[&Server]) -> usize {
-        let asked = |output: &str| {
-            let line = |number: &usize| format!("WANT {what} {number}");
+    pub fn await_indexed_step(&mut self, step: &str, count: usize, servers: &[&Server]) -> usize {
+        let requested_index = |output: &str| {
+            let line = |number: &usize| format!("WANT {step} {number}");
             (0..count).find(|number| output.lines().any(|printed| printed == line(number)))
         };
-        let told = self.says(&format!("WANT {what}"), servers, |told| asked(told).is_some());
-        asked(&told).unwrap()
+        let text = self.await_output(&format!("WANT {step}"), servers, |text| requested_index(text).is_some());
+        requested_index(&text).unwrap()
     }
 
     /// Waits until it prints `WANT` and this.
-    pub fn wants(&mut self, what: &str, servers: &[&Server]) {
-        let line = format!("WANT {what}");
-        self.says(&line, servers, |told| told.lines().any(|printed| printed == line));
+    pub fn await_step(&mut self, step: &str, servers: &[&Server]) {
+        let line = format!("WANT {step}");
+        self.await_output(&line, servers, |output| output.lines().any(|printed| printed == line));
     }
 
     /// Waits until what it has printed is enough, and returns it.
-    pub fn says(&mut self, what: &str, servers: &[&Server], enough: impl Fn(&str) -> bool) -> String {
+    pub fn await_output(&mut self, description: &str, servers: &[&Server], is_complete: impl Fn(&str) -> bool) -> String {
         loop {
-            let told = self.output();
-            if enough(&told) {
-                return told;
+            let output = self.output();
+            if is_complete(&output) {
+                return output;
             }
-            let ended = self.child.0.try_wait().unwrap();
-            if ended.is_some() || Instant::now() > self.deadline {
-                self.failed(&format!("did not come to {what}"), ended, servers);
+            let exit_status = self.child.0.try_wait().unwrap();
+            if exit_status.is_some() || Instant::now() > self.deadline {
+                self.fail(&format!("did not come to {description}"), exit_status, servers);
             }
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
     /// What it wanted is done.
-    pub fn done(&mut self) {
+    pub fn confirm_step(&mut self) {
         self.child.0.stdin.as_mut().unwrap().write_all(b"\n").expect("the client reads");
     }
 
     /// Waits for its end, and returns what it printed.
-    pub fn succeeds(mut self, servers: &[&Server]) -> String {
-        let status = self.status();
+    pub fn expect_success(mut self, servers: &[&Server]) -> String {
+        let status = self.wait_for_exit();
         if !status.is_some_and(|status| status.success()) {
-            self.failed("did not end with 0", status, servers);
+            self.fail("did not end with 0", status, servers);
         }
         self.output()
     }
 
     /// Waits for its end and its verdict.
-    pub fn ends(mut self, servers: &[&Server]) {
-        let status = self.status();
+    pub fn expect_pass(mut self, servers: &[&Server]) {
+        let status = self.wait_for_exit();
         let output = self.output();
         println!("{}", lines(&output, "PASS"));
         let passed = !lines(&output, "PASS").is_empty() && lines(&output, "FAIL").is_empty();
         if !(passed && status.is_some_and(|status| status.success())) {
-            self.failed(&lines(&output, "FAIL"), status, servers);
+            self.fail(&lines(&output, "FAIL"), status, servers);
         }
     }
 
     /// That of its end; none when the deadline came first.
-    fn status(&mut self) -> Option<ExitStatus> {
+    fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         loop {
-            let ended = self.child.0.try_wait().unwrap();
-            if ended.is_some() || Instant::now() > self.deadline {
-                return ended;
+            let exit_status = self.child.0.try_wait().unwrap();
+            if exit_status.is_some() || Instant::now() > self.deadline {
+                return exit_status;
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -181,9 +181,9 @@ impl Running {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    fn failed(&self, what: &str, status: Option<ExitStatus>, servers: &[&Server]) -> ! {
+    fn fail(&self, reason: &str, status: Option<ExitStatus>, servers: &[&Server]) -> ! {
         panic!(
-            "failed:\n{what}\n{:?}\nended with {status:?} (None: not within {DEADLINE:?})\n{}\n\nservers:\n{}",
+            "failed:\n{reason}\n{:?}\nended with {status:?} (None: not within {DEADLINE:?})\n{}\n\nservers:\n{}",
             self.command,
             tail(&self.output()),
             servers.iter().map(|server| server.logs()).collect::<String>()
@@ -202,9 +202,9 @@ pub fn tail(text: &str) -> String {
 }
 
 /// A child process that does not outlive its owner.
-pub struct Killed(pub Child);
+pub struct KillOnDrop(pub Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

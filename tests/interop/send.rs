@@ -9,7 +9,7 @@ fn producers_send() {
 }
 
 #[test]
-fn messages_are_found() {
+fn queries_offsets_and_delay_levels_work() {
     let Some(java) = toolchain::java() else { return };
     run::scenarios(java, &server::shared(java), &["query", "offsets", "delay"]);
 }

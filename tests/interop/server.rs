@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::run::{Killed, jvm, tail};
+use crate::run::{KillOnDrop, jvm, tail};
 use crate::support::{ports, skip};
 use crate::toolchain::Java;
 
@@ -22,28 +22,28 @@ use crate::toolchain::Java;
 pub const MESSAGE_DELAY_LEVEL: &str = "messageDelayLevel=1s 2s 3s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 15s";
 
 /// Never a measure of speed: a JVM on a loaded machine takes minutes.
-const READY: Duration = Duration::from_secs(600);
-const STOPPED: Duration = Duration::from_secs(600);
+const READY_TIMEOUT: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Which implementation answers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Peer {
-    Ours,
+pub enum Implementation {
+    Native,
     Java,
 }
 
 /// INTEROP_PEER=java tests the scenarios themselves.
-pub fn peer() -> Peer {
+pub fn implementation_under_test() -> Implementation {
     match std::env::var("INTEROP_PEER").as_deref() {
-        Ok("java") => Peer::Java,
+        Ok("java") => Implementation::Java,
         Ok(other) => panic!("INTEROP_PEER={other}: only java is known"),
-        Err(_) => Peer::Ours,
+        Err(_) => Implementation::Native,
     }
 }
 
 /// For tests that only apply to mqcontainer: with `INTEROP_PEER=java`, reports the test as skipped and returns true.
 pub fn skip_with_java_peer() -> bool {
-    let is_java = peer() == Peer::Java;
+    let is_java = implementation_under_test() == Implementation::Java;
     if is_java {
         skip("does not apply to INTEROP_PEER=java");
     }
@@ -59,7 +59,7 @@ pub struct Broker {
     pub port: u16,
     pub store: PathBuf,
     /// Further lines of its .conf.
-    pub more: String,
+    pub extra_config: String,
 }
 
 impl Broker {
@@ -68,9 +68,9 @@ impl Broker {
     }
 
     /// A member of a group, with further lines of its .conf.
-    pub fn replica(name: &'static str, id: u32, more: &str, directory: &Path) -> Broker {
+    pub fn replica(name: &'static str, id: u32, extra_config: &str, directory: &Path) -> Broker {
         let store = directory.join(format!("store-{name}-{id}"));
-        Broker { name, id, port: free_ports(&[-2, 0, 1]), store, more: more.to_owned() }
+        Broker { name, id, port: free_ports(&[-2, 0, 1]), store, extra_config: extra_config.to_owned() }
     }
 
     fn conf(&self, directory: &Path) -> PathBuf {
@@ -89,7 +89,7 @@ impl Broker {
              namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n\
              mappedFileSizeCommitLog=16777216\nwaitTimeMillsInSendQueue=10000\nosPageCacheBusyTimeOutMills=10000\n\
              enablePropertyFilter=true\n{MESSAGE_DELAY_LEVEL}\n{}\n",
-            self.name, self.id, self.port, self.more
+            self.name, self.id, self.port, self.extra_config
         )
     }
 }
@@ -104,40 +104,40 @@ pub struct Server {
     pub grpc: Option<String>,
     /// The port of its pages, when somebody asks for them later.
     http: Option<u16>,
-    processes: Vec<Killed>,
+    processes: Vec<KillOnDrop>,
     directory: PathBuf,
     logs: AtomicUsize,
-    _temporary: Option<tempfile::TempDir>,
+    _temp_dir: Option<tempfile::TempDir>,
 }
 
 impl Server {
     /// A NameServer and two masters of the implementation under test, in a directory of their own.
-    pub fn start(java: &Java, peer: Peer) -> Server {
-        let temporary = tempfile::tempdir().unwrap();
-        let directory = temporary.path().to_owned();
+    pub fn start(java: &Java, implementation: Implementation) -> Server {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let directory = temp_dir.path().to_owned();
         let brokers = vec![Broker::new("broker-a", &directory), Broker::new("broker-b", &directory)];
-        let mut server = match peer {
-            Peer::Ours => Server::ours(&directory, brokers, None),
-            Peer::Java => Server::java_all(java, &directory, brokers),
+        let mut server = match implementation {
+            Implementation::Native => Server::native(&directory, brokers, None),
+            Implementation::Java => Server::java_cluster(java, &directory, brokers),
         };
-        server._temporary = Some(temporary);
+        server._temp_dir = Some(temp_dir);
         server
     }
 
     /// Our container with these brokers; with a NameServer inside unless an outside one is given.
-    pub fn ours(directory: &Path, brokers: Vec<Broker>, outside: Option<&str>) -> Server {
+    pub fn native(directory: &Path, brokers: Vec<Broker>, external_namesrv: Option<&str>) -> Server {
         let (http, container) = (free_ports(&[0]), free_ports(&[-2, 0]));
-        let inside = free_ports(&[0]);
-        let namesrv = outside.map_or_else(|| format!("127.0.0.1:{inside}"), str::to_owned);
+        let namesrv_port = free_ports(&[0]);
+        let namesrv = external_namesrv.map_or_else(|| format!("127.0.0.1:{namesrv_port}"), str::to_owned);
         let mut server = Server::empty(directory, namesrv, brokers);
         let mut toml = format!(
             "[container]\nlistenPort = {container}\nnamesrvAddr = \"{}\"\nbindAddress = \"127.0.0.1\"\n\n\
              [http]\nlisten = \"127.0.0.1:{http}\"\n\n",
             server.namesrv
         );
-        if outside.is_none() {
+        if external_namesrv.is_none() {
             let kv = directory.join("kvConfig.json");
-            write!(toml, "[namesrv]\nlistenPort = {inside}\nkvConfigPath = \"{}\"\n\n", kv.display()).unwrap();
+            write!(toml, "[namesrv]\nlistenPort = {namesrv_port}\nkvConfigPath = \"{}\"\n\n", kv.display()).unwrap();
         }
         for broker in &server.brokers {
             let conf = broker.conf(directory);
@@ -156,8 +156,8 @@ impl Server {
 
     /// A container of ours as this text describes it, run by this program, whose HTTP port this is; `known` is what clients are told: the NameServers and
     /// the masters there are in all.
-    pub fn container(program: &Path, directory: &Path, toml: &str, http: u16, known: (&str, Vec<Broker>)) -> Server {
-        let mut server = Server::empty(directory, known.0.to_owned(), known.1);
+    pub fn container(program: &Path, directory: &Path, toml: &str, http: u16, cluster: (&str, Vec<Broker>)) -> Server {
+        let mut server = Server::empty(directory, cluster.0.to_owned(), cluster.1);
         let file = directory.join("container.toml");
         fs::write(&file, toml).unwrap();
         let mut command = Command::new(program);
@@ -169,40 +169,40 @@ impl Server {
     }
 
     /// Waits until a page of a container says 200.
-    pub fn await_page(&self, path: &str) {
-        let deadline = Instant::now() + READY;
+    pub fn await_http_ok(&self, path: &str) {
+        let deadline = Instant::now() + READY_TIMEOUT;
         while !self.http.is_some_and(|port| http_ok(port, path)) {
-            assert!(Instant::now() < deadline, "{path} not 200 within {READY:?}\n{}", self.logs());
+            assert!(Instant::now() < deadline, "{path} not 200 within {READY_TIMEOUT:?}\n{}", self.logs());
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
     /// Our container as it comes, with the built-in configuration on ports that are free here.
-    pub fn shipped() -> Server {
-        let temporary = tempfile::tempdir().unwrap();
-        let directory = temporary.path().to_owned();
-        let (text, mut moves) = (mqcontainer::config::BUILT_IN, BTreeMap::new());
-        let mut moved = |port: u16, distances: &[i32]| {
-            let free = free_ports(distances);
-            for distance in distances.iter().filter(|distance| **distance >= 0) {
-                let [from, to] = [port, free].map(|port| (i32::from(port) + distance).to_string());
-                assert!(*distance > 0 || text.contains(&from), "container.toml has no port {from}");
-                moves.insert(from.into_bytes(), to.into_bytes());
+    pub fn with_built_in_config() -> Server {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let directory = temp_dir.path().to_owned();
+        let (text, mut port_map) = (mqcontainer::config::BUILT_IN, BTreeMap::new());
+        let mut remap = |port: u16, port_offsets: &[i32]| {
+            let free = free_ports(port_offsets);
+            for offset in port_offsets.iter().filter(|offset| **offset >= 0) {
+                let [from, to] = [port, free].map(|port| (i32::from(port) + offset).to_string());
+                assert!(*offset > 0 || text.contains(&from), "container.toml has no port {from}");
+                port_map.insert(from.into_bytes(), to.into_bytes());
             }
             free
         };
-        let grpc = moved(8081, &[0]);
-        let (namesrv, http, container) = (moved(9876, &[0]), moved(5557, &[0]), moved(10811, &[-2, 0]));
+        let grpc = remap(8081, &[0]);
+        let (namesrv, http, container) = (remap(9876, &[0]), remap(5557, &[0]), remap(10811, &[-2, 0]));
         for port in [10911, 10921, 20911, 20921, 20931] {
-            moved(port, &[-2, 0, 1]);
+            remap(port, &[-2, 0, 1]);
         }
         // In one pass: a free port may be, or end in, one that is still to be moved.
         let words = text.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
-        let words: Vec<&[u8]> = words.map(|word| moves.get(word).map_or(word, Vec::as_slice)).collect();
+        let words: Vec<&[u8]> = words.map(|word| port_map.get(word).map_or(word, Vec::as_slice)).collect();
         fs::write(directory.join("container.toml"), words.concat()).unwrap();
         let mut server = Server::empty(&directory, format!("127.0.0.1:{namesrv}"), Vec::new());
         server.grpc = Some(format!("127.0.0.1:{grpc}"));
-        server._temporary = Some(temporary);
+        server._temp_dir = Some(temp_dir);
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.current_dir(&directory);
         server.spawn("container", command);
@@ -211,7 +211,7 @@ impl Server {
         server
     }
 
-    fn java_all(java: &Java, directory: &Path, brokers: Vec<Broker>) -> Server {
+    fn java_cluster(java: &Java, directory: &Path, brokers: Vec<Broker>) -> Server {
         let mut server = Server::java_namesrv(java, directory);
         server.add_java_brokers(java, brokers);
         server
@@ -231,10 +231,10 @@ impl Server {
     }
 
     /// One broker of either implementation, registered at another server's NameServer.
-    pub fn member(java: &Java, peer: Peer, directory: &Path, broker: &Broker, namesrv: &Server) -> Server {
-        match peer {
-            Peer::Ours => Server::ours(directory, vec![broker.clone()], Some(&namesrv.namesrv)),
-            Peer::Java => {
+    pub fn single_broker(java: &Java, implementation: Implementation, directory: &Path, broker: &Broker, namesrv: &Server) -> Server {
+        match implementation {
+            Implementation::Native => Server::native(directory, vec![broker.clone()], Some(&namesrv.namesrv)),
+            Implementation::Java => {
                 let mut server = Server::empty(directory, namesrv.namesrv.clone(), Vec::new());
                 server.add_java_brokers(java, vec![broker.clone()]);
                 server
@@ -262,9 +262,9 @@ impl Server {
     }
 
     /// Starts that class of Java's with a file, or our program with the same file.
-    pub fn add_process(&mut self, java: &Java, peer: Peer, class: &str, conf: &Path) {
+    pub fn add_process(&mut self, java: &Java, implementation: Implementation, class: &str, conf: &Path) {
         let name = conf.file_stem().unwrap().to_string_lossy();
-        if peer == Peer::Java {
+        if implementation == Implementation::Java {
             return self.java(&name, java, class, conf);
         }
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
@@ -298,7 +298,7 @@ impl Server {
             processes: Vec::new(),
             directory: directory.to_owned(),
             logs: AtomicUsize::new(0),
-            _temporary: None,
+            _temp_dir: None,
         }
     }
 
@@ -306,16 +306,16 @@ impl Server {
         let log = self.log_file(name);
         let file = File::create(&log).unwrap();
         command.stdout(file.try_clone().unwrap()).stderr(file);
-        self.processes.push(Killed(command.spawn().expect("start the server")));
+        self.processes.push(KillOnDrop(command.spawn().expect("start the server")));
         log
     }
 
     fn await_ready(&mut self, name: &str, ready: impl Fn() -> bool) {
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while !ready() {
-            let ended = self.processes.last_mut().unwrap().0.try_wait().unwrap();
-            assert!(ended.is_none(), "{name} ended with {ended:?}\n{}", self.logs());
-            assert!(Instant::now() < deadline, "{name} not ready within {READY:?}\n{}", self.logs());
+            let exit_status = self.processes.last_mut().unwrap().0.try_wait().unwrap();
+            assert!(exit_status.is_none(), "{name} ended with {exit_status:?}\n{}", self.logs());
+            assert!(Instant::now() < deadline, "{name} not ready within {READY_TIMEOUT:?}\n{}", self.logs());
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -324,9 +324,9 @@ impl Server {
     pub fn stop(mut self) {
         while let Some(mut process) = self.processes.pop() {
             kill_process(Pid::from_child(&process.0), Signal::TERM).unwrap();
-            let deadline = Instant::now() + STOPPED;
+            let deadline = Instant::now() + STOP_TIMEOUT;
             while process.0.try_wait().unwrap().is_none() {
-                assert!(Instant::now() < deadline, "not stopped within {STOPPED:?}\n{}", self.logs());
+                assert!(Instant::now() < deadline, "not stopped within {STOP_TIMEOUT:?}\n{}", self.logs());
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -373,15 +373,15 @@ pub fn shared(java: &Java) -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
     shared.upgrade().unwrap_or_else(|| {
-        let server = Arc::new(Server::start(java, peer()));
+        let server = Arc::new(Server::start(java, implementation_under_test()));
         *shared = Arc::downgrade(&server);
         server
     })
 }
 
 /// A port that is free together with its neighbours at the given distances.
-pub fn free_ports(distances: &[i32]) -> u16 {
-    ports::claim(distances)
+pub fn free_ports(port_offsets: &[i32]) -> u16 {
+    ports::claim(port_offsets)
 }
 
 fn http_ok(port: u16, path: &str) -> bool {
@@ -389,8 +389,8 @@ fn http_ok(port: u16, path: &str) -> bool {
         return false;
     };
     let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-    let mut answer = String::new();
+    let mut response = String::new();
     stream.write_all(request.as_bytes()).is_ok()
-        && stream.read_to_string(&mut answer).is_ok()
-        && answer.starts_with("HTTP/1.1 200")
+        && stream.read_to_string(&mut response).is_ok()
+        && response.starts_with("HTTP/1.1 200")
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use mqcontainer::protocol::body::timer::TimerCheckpoint;
 
-use crate::run::{self, Running};
-use crate::server::{self, Broker, Peer, Server};
+use crate::run::{self, ClientProgram};
+use crate::server::{self, Broker, Implementation, Server};
 use crate::toolchain;
 
 /// Java rolls every timer that waits for more than 2 s, and the timer log has several files.
@@ -15,41 +15,41 @@ const CONF: &str = "recallMessageEnable=true\ntimerRollWindowSlot=2\nmappedFileS
 const RECORDS: i64 = 64;
 
 #[test]
-fn timers_come_at_their_time() {
+fn timers_are_delivered_on_time() {
     let Some(java) = toolchain::java() else { return };
     run::scenarios(java, &server::shared(java), &["timer"]);
 }
 
 /// Our slave of a Java master is made master; Java goes on with its store, and we with what Java leaves.
 #[test]
-fn timers_change_hands_with_their_store() {
+fn timers_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let folder = || tempfile::tempdir_in(&directory).unwrap().keep();
-    let namesrv = Server::java_namesrv(java, &folder());
+    let new_dir = || tempfile::tempdir_in(&directory).unwrap().keep();
+    let namesrv = Server::java_namesrv(java, &new_dir());
     let master = Broker::replica("broker-a", 0, CONF, directory.path());
     let slave = Broker::replica("broker-a", 1, &format!("{CONF}brokerRole=SLAVE\n"), directory.path());
     let promoted = Broker { store: slave.store.clone(), ..master.clone() };
 
-    let mut server = Server::member(java, Peer::Java, &folder(), &master, &namesrv);
-    let mut following = Some(Server::member(java, Peer::Ours, &folder(), &slave, &namesrv));
-    let mut client = Running::java(java, &server, "TimerSwap", &[]);
-    for (stage, next) in [Peer::Ours, Peer::Java, Peer::Ours].into_iter().enumerate() {
-        client.wants(&format!("stop {stage}"), &[&server]);
-        if next == Peer::Ours {
+    let mut server = Server::single_broker(java, Implementation::Java, &new_dir(), &master, &namesrv);
+    let mut slave_server = Some(Server::single_broker(java, Implementation::Native, &new_dir(), &slave, &namesrv));
+    let mut client = ClientProgram::java(java, &server, "TimerSwap", &[]);
+    for (stage, next) in [Implementation::Native, Implementation::Java, Implementation::Native].into_iter().enumerate() {
+        client.await_step(&format!("stop {stage}"), &[&server]);
+        if next == Implementation::Native {
             await_checkpoint(&promoted, &server);
             // Its ordered stop would outlast the timers.
             server.kill();
         } else {
             server.stop();
         }
-        following.take().into_iter().for_each(Server::stop);
-        client.done();
-        client.wants(&format!("start {}", stage + 1), &[]);
-        server = Server::member(java, next, &folder(), &promoted, &namesrv);
-        client.done();
+        slave_server.take().into_iter().for_each(Server::stop);
+        client.confirm_step();
+        client.await_step(&format!("start {}", stage + 1), &[]);
+        server = Server::single_broker(java, next, &new_dir(), &promoted, &namesrv);
+        client.confirm_step();
     }
-    println!("{}", client.succeeds(&[&server]));
+    println!("{}", client.expect_success(&[&server]));
 }
 
 /// Waits until a store says that all is delivered that was due by now.

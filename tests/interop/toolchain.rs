@@ -17,35 +17,35 @@ pub struct Java {
 /// The Java programs, or `None` where java or mvn are missing.
 pub fn java() -> Option<&'static Java> {
     static JAVA: OnceLock<Java> = OnceLock::new();
-    (JAVA.get().is_some() || (present("java", "-version") && present("mvn", "-v")))
+    (JAVA.get().is_some() || (is_installed("java", "-version") && is_installed("mvn", "-v")))
         .then(|| JAVA.get_or_init(build_java))
 }
 
 /// The Go program, or `None` where go is missing.
 pub fn go() -> Option<&'static Path> {
     static GO: OnceLock<PathBuf> = OnceLock::new();
-    (GO.get().is_some() || present("go", "version")).then(|| GO.get_or_init(build_go).as_path())
+    (GO.get().is_some() || is_installed("go", "version")).then(|| GO.get_or_init(build_go).as_path())
 }
 
 /// Whether `tool` runs with the argument `version`. If it does not, the calling test is reported as skipped.
-pub fn present(tool: &str, version: &str) -> bool {
-    let found = Command::new(tool).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    let present = found.is_ok_and(|status| status.success());
-    if !present {
+pub fn is_installed(tool: &str, version_flag: &str) -> bool {
+    let found = Command::new(tool).arg(version_flag).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let installed = found.is_ok_and(|status| status.success());
+    if !installed {
         skip(&format!("{tool} is not installed"));
     }
-    present
+    installed
 }
 
 /// Held while mvn runs: two that fetch the same files into an empty repository may spoil them.
-pub fn maven_turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn lock_maven() -> MutexGuard<'static, ()> {
+    static MAVEN_LOCK: Mutex<()> = Mutex::new(());
+    MAVEN_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn build_java() -> Java {
-    let _turn = maven_turn();
-    let build = built("java", |source, build| {
+    let _maven_guard = lock_maven();
+    let build = build_cached("java", |source, build| {
         let mut mvn = Command::new("mvn");
         mvn.args(["-B", "-q", "process-classes"])
             .arg(format!("-Dinterop.build={}", build.display()))
@@ -65,7 +65,7 @@ fn build_java() -> Java {
 }
 
 fn build_go() -> PathBuf {
-    let build = built("go", |source, build| {
+    let build = build_cached("go", |source, build| {
         let mut go = Command::new("go");
         go.args(["build", "-o"]).arg(build.join("interop")).arg(".").current_dir(source);
         go
@@ -74,12 +74,12 @@ fn build_go() -> PathBuf {
 }
 
 /// Runs the build command unless a build of exactly these sources exists. Returns the directory of the build.
-pub fn built(language: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
-    built_from(language, "", command)
+pub fn build_cached(language: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
+    build_cached_by_file(language, "", command)
 }
 
 /// The same for a build that depends on just one file of the sources, if that is named.
-pub fn built_from(language: &str, file: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
+pub fn build_cached_by_file(language: &str, file: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop").join(language);
     let mut hash = crc32fast::Hasher::new();
     match file {
@@ -87,8 +87,8 @@ pub fn built_from(language: &str, file: &str, command: impl FnOnce(&Path, &Path)
         file => hash.update(&fs::read(source.join(file)).unwrap()),
     }
     let build = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("interop-{language}-{:08x}", hash.finalize()));
-    let done = build.join("done");
-    if !done.exists() {
+    let done_marker = build.join("done");
+    if !done_marker.exists() {
         fs::create_dir_all(&build).unwrap();
         let output = command(&source, &build).output().expect("start the build");
         assert!(
@@ -98,16 +98,16 @@ pub fn built_from(language: &str, file: &str, command: impl FnOnce(&Path, &Path)
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         );
-        fs::write(done, "").unwrap();
+        fs::write(done_marker, "").unwrap();
     }
     build
 }
 
 /// Names relative to `source`, so that a copied checkout finds its build.
-fn hash_files(source: &Path, folder: &Path, hash: &mut crc32fast::Hasher) {
-    let mut names: Vec<PathBuf> = fs::read_dir(source.join(folder))
+fn hash_files(source: &Path, dir: &Path, hash: &mut crc32fast::Hasher) {
+    let mut names: Vec<PathBuf> = fs::read_dir(source.join(dir))
         .unwrap()
-        .map(|entry| folder.join(entry.unwrap().file_name()))
+        .map(|entry| dir.join(entry.unwrap().file_name()))
         .filter(|name| !name.ends_with("target"))
         .collect();
     names.sort();

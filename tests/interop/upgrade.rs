@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::run::Running;
+use crate::run::ClientProgram;
 use crate::server::{Broker, Server, free_ports, skip_with_java_peer};
 use crate::toolchain;
 
@@ -36,31 +36,31 @@ impl Ports {
     }
 }
 
-fn list(all: &[Ports], entry: impl Fn(usize, &Ports) -> String) -> String {
-    all.iter().enumerate().map(|(number, ports)| entry(number, ports)).collect::<Vec<_>>().join(";")
+fn join_entries(all_ports: &[Ports], entry: impl Fn(usize, &Ports) -> String) -> String {
+    all_ports.iter().enumerate().map(|(number, ports)| entry(number, ports)).collect::<Vec<_>>().join(";")
 }
 
-fn namesrv_addr(all: &[Ports]) -> String {
-    list(all, |_, ports| format!("127.0.0.1:{}", ports.namesrv))
+fn namesrv_addr(all_ports: &[Ports]) -> String {
+    join_entries(all_ports, |_, ports| format!("127.0.0.1:{}", ports.namesrv))
 }
 
 /// `container.toml` of one of them.
-fn text(number: usize, all: &[Ports], folder: &Path) -> String {
-    let Ports { container, http, namesrv, master, slave, member } = all[number];
-    let (own, next) = (NAMES[number], NAMES[(number + 1) % SIZE]);
-    let peers = list(all, |number, ports| format!("n{number}-127.0.0.1:{}", ports.member + 1));
-    let folder = folder.display();
+fn container_config(number: usize, all_ports: &[Ports], dir: &Path) -> String {
+    let Ports { container, http, namesrv, master, slave, member } = all_ports[number];
+    let (master_name, slave_name) = (NAMES[number], NAMES[(number + 1) % SIZE]);
+    let peers = join_entries(all_ports, |number, ports| format!("n{number}-127.0.0.1:{}", ports.member + 1));
+    let dir = dir.display();
     format!(
         "[container]\nlistenPort = {container}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"{}\"\n\
          [http]\nlisten = \"127.0.0.1:{http}\"\n\
-         [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{folder}/kvConfig.json\"\n\
+         [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
-         storePathRootDir = \"{folder}/${{brokerName}}-${{brokerId}}\"\n\
-         [[broker]]\nbrokerName = \"{own}\"\nlistenPort = {master}\nbrokerRole = \"SYNC_MASTER\"\n\
-         [[broker]]\nbrokerName = \"{next}\"\nbrokerId = 1\nlistenPort = {slave}\nbrokerRole = \"SLAVE\"\n\
+         storePathRootDir = \"{dir}/${{brokerName}}-${{brokerId}}\"\n\
+         [[broker]]\nbrokerName = \"{master_name}\"\nlistenPort = {master}\nbrokerRole = \"SYNC_MASTER\"\n\
+         [[broker]]\nbrokerName = \"{slave_name}\"\nbrokerId = 1\nlistenPort = {slave}\nbrokerRole = \"SLAVE\"\n\
          [[broker]]\nbrokerName = \"broker-d\"\nlistenPort = {member}\nenableDLegerCommitLog = true\n\
          dLegerPeers = \"{peers}\"\ndLegerSelfId = \"n{number}\"\n",
-        namesrv_addr(all)
+        namesrv_addr(all_ports)
     )
 }
 
@@ -73,37 +73,37 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
     let directory = tempfile::tempdir().unwrap();
     let program = |name| std::env::var_os(name).map_or(env!("CARGO_BIN_EXE_mqcontainer").into(), PathBuf::from);
     let (older, newer) = (program("UPGRADE_FROM"), program("UPGRADE_TO"));
-    let all: Vec<Ports> = (0..SIZE).map(|_| Ports::claim()).collect();
-    let begin = |program: &Path, number: usize| {
-        let folder = directory.path().join(format!("container-{number}"));
-        std::fs::create_dir_all(&folder).unwrap();
-        let masters = NAMES.iter().chain(&["broker-d"]).map(|name| Broker::new(name, &folder)).collect();
-        let text = text(number, &all, &folder);
-        Server::container(program, &folder, &text, all[number].http, (&namesrv_addr(&all), masters))
+    let all_ports: Vec<Ports> = (0..SIZE).map(|_| Ports::claim()).collect();
+    let start_container = |program: &Path, number: usize| {
+        let dir = directory.path().join(format!("container-{number}"));
+        std::fs::create_dir_all(&dir).unwrap();
+        let masters = NAMES.iter().chain(&["broker-d"]).map(|name| Broker::new(name, &dir)).collect();
+        let config = container_config(number, &all_ports, &dir);
+        Server::container(program, &dir, &config, all_ports[number].http, (&namesrv_addr(&all_ports), masters))
     };
     // None is ready before its group has a leader, so all start at once.
     let mut servers: Vec<Option<Server>> = std::thread::scope(|scope| {
         let starting: Vec<_> = (0..SIZE)
             .map(|number| {
                 scope.spawn({
-                    let (begin, older) = (&begin, &older);
-                    move || begin(older, number)
+                    let (start_container, older) = (&start_container, &older);
+                    move || start_container(older, number)
                 })
             })
             .collect();
         starting.into_iter().map(|starting| starting.join().ok()).collect()
     });
-    let mut application = Running::java(java, servers[0].as_ref().unwrap(), "Upgrade", &[]);
+    let mut application = ClientProgram::java(java, servers[0].as_ref().unwrap(), "Upgrade", &[]);
     for number in 0..SIZE {
-        application.wants(&format!("container {number}"), &servers.iter().flatten().collect::<Vec<_>>());
+        application.await_step(&format!("container {number}"), &servers.iter().flatten().collect::<Vec<_>>());
         for server in servers.iter().flatten() {
-            server.await_page("/readyz");
+            server.await_http_ok("/readyz");
         }
         servers[number].take().unwrap().stop();
-        servers[number] = Some(begin(&newer, number));
-        application.done();
+        servers[number] = Some(start_container(&newer, number));
+        application.confirm_step();
     }
-    let told = application.succeeds(&servers.iter().flatten().collect::<Vec<_>>());
-    assert!(told.lines().any(|line| line == "PASS upgrade"), "{told}");
-    println!("{}", told.lines().find(|line| line.starts_with("FIGURES")).unwrap_or_default());
+    let output = application.expect_success(&servers.iter().flatten().collect::<Vec<_>>());
+    assert!(output.lines().any(|line| line == "PASS upgrade"), "{output}");
+    println!("{}", output.lines().find(|line| line.starts_with("FIGURES")).unwrap_or_default());
 }

@@ -18,19 +18,19 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume};
-use mqcontainer::protocol::record::RecordHead;
+use mqcontainer::env::{DeviceId, Disk, DiskSpace, DirEntry, File, Inodes, LockGuard, OpenMode, Volume};
+use mqcontainer::protocol::record::RecordHeader;
 
 const SECTOR: usize = 512;
 const PAGE: usize = 4_096;
 
 /// Numbers from a seed (splitmix64).
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct SimRng(u64);
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed)
+impl SimRng {
+    pub fn new(seed: u64) -> SimRng {
+        SimRng(seed)
     }
 
     pub fn next(&mut self) -> u64 {
@@ -62,7 +62,7 @@ pub enum Crash {
 }
 
 /// Files with their content, which is copied when somebody writes to it.
-pub type Files = Vec<(PathBuf, Arc<Vec<u8>>)>;
+pub type FileSnapshot = Vec<(PathBuf, Arc<Vec<u8>>)>;
 
 #[derive(Clone)]
 pub struct SimDisk {
@@ -70,9 +70,9 @@ pub struct SimDisk {
 }
 
 struct State {
-    chance: Chance,
+    rng: SimRng,
     /// Counts lives: handles of an earlier life do nothing.
-    life: u64,
+    incarnation: u64,
     /// The boot id: another one after each loss of power, and on each machine.
     boot: (u64, u64),
     inodes: BTreeMap<u64, Inode>,
@@ -95,14 +95,14 @@ struct State {
     /// Used space that is reported, 0 to 1; the real one when none.
     used_ratio: Option<f64>,
     /// A folder on a disk of its own, and the share of that which is used.
-    other: Option<(PathBuf, f64)>,
+    separate_mount: Option<(PathBuf, f64)>,
     syncs_to_fail: usize,
     writes_to_fail: usize,
     syncs: u64,
     volume_syncs: u64,
     volume_syncs_to_fail: usize,
     /// Writes and syncs that have failed.
-    errors: u64,
+    error_count: u64,
     /// Changes left to whoever ends in the midst of his work.
     changes_left: Option<u64>,
 }
@@ -117,9 +117,9 @@ struct Inode {
     used: BTreeSet<usize>,
     modified_millis: i64,
     /// Bytes were lost while the whole volume was synced; the file's own next sync tells so, as Linux does.
-    has_lost: bool,
+    has_writeback_error: bool,
     /// Pages that are not in the page cache.
-    cold: BTreeSet<usize>,
+    uncached_pages: BTreeSet<usize>,
 }
 
 fn pages(start: usize, len: usize) -> Range<usize> {
@@ -129,8 +129,8 @@ fn pages(start: usize, len: usize) -> Range<usize> {
 impl SimDisk {
     pub fn new(seed: u64) -> SimDisk {
         let state = State {
-            chance: Chance::new(seed ^ 0xD15C),
-            life: 0,
+            rng: SimRng::new(seed ^ 0xD15C),
+            incarnation: 0,
             boot: (seed, 0),
             inodes: BTreeMap::new(),
             next_inode: 0,
@@ -146,13 +146,13 @@ impl SimDisk {
             size_sectors: None,
             inodes_max: None,
             used_ratio: None,
-            other: None,
+            separate_mount: None,
             syncs_to_fail: 0,
             writes_to_fail: 0,
             syncs: 0,
             volume_syncs: 0,
             volume_syncs_to_fail: 0,
-            errors: 0,
+            error_count: 0,
             changes_left: None,
         };
         SimDisk { state: Arc::new(Mutex::new(state)) }
@@ -165,7 +165,7 @@ impl SimDisk {
     /// Ends the life of every handle and lock.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.lock_state();
-        state.life += 1;
+        state.incarnation += 1;
         state.locks.clear();
         if crash == Crash::Power {
             state.boot.1 += 1;
@@ -178,12 +178,12 @@ impl SimDisk {
     /// Evicts every page from the page cache.
     pub fn drop_caches(&self) {
         for inode in self.lock_state().inodes.values_mut() {
-            inode.cold = inode.used.iter().map(|sector| sector * SECTOR / PAGE).collect();
+            inode.uncached_pages = inode.used.iter().map(|sector| sector * SECTOR / PAGE).collect();
         }
     }
 
     /// Work that ends after so many changes to the disk, as its process or its machine does then.
-    pub fn end_within(&self, changes: u64, work: impl FnOnce(&SimDisk)) {
+    pub fn crash_after_changes(&self, changes: u64, work: impl FnOnce(&SimDisk)) {
         self.lock_state().changes_left = Some(changes);
         work(self);
         self.lock_state().changes_left = None;
@@ -205,7 +205,7 @@ impl SimDisk {
     }
 
     /// What a file would hold after a loss of power that takes everything it can.
-    pub fn durable(&self, path: &Path) -> Option<Vec<u8>> {
+    pub fn durable_content(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.lock_state();
         state.durable_names.get(path).map(|inode| state.inodes[inode].durable.to_vec())
     }
@@ -229,7 +229,7 @@ impl SimDisk {
 
     /// The bytes that all files occupy.
     pub fn used_bytes(&self) -> usize {
-        self.lock_state().named_sectors() * SECTOR
+        self.lock_state().linked_sectors() * SECTOR
     }
 
     /// Leaves inodes for this many more files and directories.
@@ -239,13 +239,13 @@ impl SimDisk {
     }
 
     /// Reports this share as used.
-    pub fn report_used(&self, ratio: Option<f64>) {
+    pub fn set_used_ratio(&self, ratio: Option<f64>) {
         self.lock_state().used_ratio = ratio;
     }
 
     /// Puts a folder on a disk of its own, of which this share is used.
-    pub fn put_apart(&self, folder: &Path, used: f64) {
-        self.lock_state().other = Some((folder.to_owned(), used));
+    pub fn mount_separately(&self, dir: &Path, used: f64) {
+        self.lock_state().separate_mount = Some((dir.to_owned(), used));
     }
 
     /// When a file was changed.
@@ -264,8 +264,8 @@ impl SimDisk {
     }
 
     /// Writes and syncs that have failed so far.
-    pub fn errors(&self) -> u64 {
-        self.lock_state().errors
+    pub fn error_count(&self) -> u64 {
+        self.lock_state().error_count
     }
 
     /// Syncs so far.
@@ -280,7 +280,7 @@ impl SimDisk {
             let base = file.file_name().and_then(|name| name.to_str()?.parse::<usize>().ok());
             let (Some(base), Some(content)) = (base, self.content(&file)) else { continue };
             let mut at = 0;
-            while let Some(Ok(head)) = content.get(at..).map(RecordHead::parse) {
+            while let Some(Ok(head)) = content.get(at..).map(RecordHeader::parse) {
                 records.push((file.clone(), base, at..at + head.total_size));
                 at += head.total_size;
             }
@@ -300,7 +300,7 @@ impl SimDisk {
     }
 
     /// Somebody deletes a file, durably.
-    pub fn lose(&self, path: &Path) {
+    pub fn delete_durably(&self, path: &Path) {
         let mut state = self.lock_state();
         state.names.remove(path);
         state.durable_names.remove(path);
@@ -313,18 +313,18 @@ impl SimDisk {
     }
 
     /// The files below a folder as they are now.
-    pub fn copy_of(&self, folder: &Path) -> Files {
+    pub fn snapshot(&self, dir: &Path) -> FileSnapshot {
         let state = self.lock_state();
         let content = |inode: &u64| Arc::clone(&state.inodes[inode].current);
-        below(&state.names, folder).map(|(name, inode)| (name.clone(), content(inode))).collect()
+        entries_under(&state.names, dir).map(|(name, inode)| (name.clone(), content(inode))).collect()
     }
 
     /// Another disk is mounted there, with these files; nobody has any open.
-    pub fn mount(&self, folder: &Path, files: Files) {
+    pub fn mount(&self, dir: &Path, files: FileSnapshot) {
         let mut state = self.lock_state();
-        state.names.retain(|name, _| !name.starts_with(folder));
-        state.durable_names.retain(|name, _| !name.starts_with(folder));
-        state.dirs.retain(|name| !name.starts_with(folder));
+        state.names.retain(|name, _| !name.starts_with(dir));
+        state.durable_names.retain(|name, _| !name.starts_with(dir));
+        state.dirs.retain(|name| !name.starts_with(dir));
         for (name, content) in files {
             state.dirs.extend(name.ancestors().skip(1).map(Path::to_owned));
             let inode = state.create(&name);
@@ -342,14 +342,14 @@ impl SimDisk {
 }
 
 /// What lies in a folder and in those in it: a row, because names are sorted by their parts.
-fn below<'a>(names: &'a BTreeMap<PathBuf, u64>, folder: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a u64)> {
+fn entries_under<'a>(names: &'a BTreeMap<PathBuf, u64>, dir: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a u64)> {
     names
-        .range::<Path, _>((Bound::Included(folder), Bound::Unbounded))
-        .take_while(move |(name, _)| name.starts_with(folder))
+        .range::<Path, _>((Bound::Included(dir), Bound::Unbounded))
+        .take_while(move |(name, _)| name.starts_with(dir))
 }
 
 /// The same as `resize`, which without optimization takes a while for each byte.
-fn lengthen(bytes: &mut Vec<u8>, len: usize) {
+fn extend_zeroed(bytes: &mut Vec<u8>, len: usize) {
     match bytes.is_empty() {
         true => *bytes = vec![0; len],
         false => bytes.resize(len, 0),
@@ -359,12 +359,12 @@ fn lengthen(bytes: &mut Vec<u8>, len: usize) {
 impl State {
     fn lose_unsynced(&mut self) {
         // Some crashes lose everything unsynced, some little: both shapes must be survived.
-        let survive_percent = [0, 20, 50, 90][usize::try_from(self.chance.below(4)).unwrap()];
+        let survive_percent = [0, 20, 50, 90][usize::try_from(self.rng.below(4)).unwrap()];
         let paths: BTreeSet<PathBuf> = self.names.keys().chain(self.durable_names.keys()).cloned().collect();
         let mut survivors = BTreeMap::new();
         for path in paths {
             let (current, durable) = (self.names.get(&path).copied(), self.durable_names.get(&path).copied());
-            let kept = if current == durable || self.chance.percent(survive_percent) { current } else { durable };
+            let kept = if current == durable || self.rng.percent(survive_percent) { current } else { durable };
             if let Some(inode) = kept {
                 survivors.insert(path, inode);
             }
@@ -375,13 +375,13 @@ impl State {
         for inode in self.inodes.values_mut() {
             // The length of a file that was never synced may be anything between what it was and is.
             if inode.current.len() != inode.durable.len() {
-                let grown = inode.dirty.is_empty() || self.chance.percent(50);
+                let grown = inode.dirty.is_empty() || self.rng.percent(50);
                 let len = if grown { inode.current.len() } else { inode.durable.len() };
                 Arc::make_mut(&mut inode.durable).resize(len, 0);
             }
             for sector in std::mem::take(&mut inode.dirty) {
                 let range = sector * SECTOR..((sector + 1) * SECTOR).min(inode.durable.len()).min(inode.current.len());
-                if !range.is_empty() && self.chance.percent(survive_percent) {
+                if !range.is_empty() && self.rng.percent(survive_percent) {
                     Arc::make_mut(&mut inode.durable)[range.clone()].copy_from_slice(&inode.current[range]);
                 }
             }
@@ -393,7 +393,7 @@ impl State {
     }
 
     /// Who has ended changes nothing any more.
-    fn change(&mut self) -> io::Result<()> {
+    fn count_change(&mut self) -> io::Result<()> {
         match &mut self.changes_left {
             Some(0) => return Err(io::ErrorKind::BrokenPipe.into()),
             Some(left) => *left -= 1,
@@ -402,7 +402,7 @@ impl State {
         Ok(())
     }
 
-    fn named_sectors(&self) -> usize {
+    fn linked_sectors(&self) -> usize {
         self.names.values().map(|inode| self.inodes[inode].used.len()).sum()
     }
 
@@ -411,9 +411,9 @@ impl State {
     }
 
     fn check_inodes(&mut self, wanted: usize) -> io::Result<()> {
-        let is_short = wanted > 0 && self.inodes_max.is_some_and(|max| self.used_inodes() + wanted > max);
-        self.errors += u64::from(is_short);
-        if is_short { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        let is_exhausted = wanted > 0 && self.inodes_max.is_some_and(|max| self.used_inodes() + wanted > max);
+        self.error_count += u64::from(is_exhausted);
+        if is_exhausted { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn create_unnamed(&mut self) -> u64 {
@@ -436,12 +436,12 @@ impl State {
         let mut outcome = Ok(());
         if self.writes_to_fail > 0 {
             self.writes_to_fail -= 1;
-            allowed = usize::try_from(self.chance.below(bytes.len() as u64 + 1)).unwrap();
+            allowed = usize::try_from(self.rng.below(bytes.len() as u64 + 1)).unwrap();
             outcome = Err(io::Error::from_raw_os_error(5));
-            self.errors += 1;
+            self.error_count += 1;
         }
         if let Some(size) = self.size_sectors {
-            self.capacity_sectors = self.used_sectors + size.saturating_sub(self.named_sectors());
+            self.capacity_sectors = self.used_sectors + size.saturating_sub(self.linked_sectors());
         }
         let (capacity, now) = (self.capacity_sectors, self.now_millis);
         let Some(inode) = self.inodes.get_mut(&inode) else { return Err(io::ErrorKind::NotFound.into()) };
@@ -450,7 +450,7 @@ impl State {
                 if self.used_sectors >= capacity {
                     allowed = (sector * SECTOR).saturating_sub(offset);
                     outcome = Err(io::ErrorKind::StorageFull.into());
-                    self.errors += 1;
+                    self.error_count += 1;
                     break;
                 }
                 self.used_sectors += 1;
@@ -459,7 +459,7 @@ impl State {
         }
         let current = Arc::make_mut(&mut inode.current);
         if current.len() < offset + allowed {
-            lengthen(current, offset + allowed);
+            extend_zeroed(current, offset + allowed);
         }
         current[offset..offset + allowed].copy_from_slice(&bytes[..allowed]);
         inode.dirty.extend(offset / SECTOR..(offset + allowed).div_ceil(SECTOR));
@@ -471,18 +471,18 @@ impl State {
         self.syncs += 1;
         let fails = self.syncs_to_fail > 0;
         self.syncs_to_fail -= usize::from(fails);
-        self.errors += u64::from(fails);
+        self.error_count += u64::from(fails);
         let number = inode;
         let Some(inode) = self.inodes.get_mut(&number) else { return Ok(()) };
         let dirty = std::mem::take(&mut inode.dirty);
         if inode.durable.len() != inode.current.len() {
-            lengthen(Arc::make_mut(&mut inode.durable), inode.current.len());
+            extend_zeroed(Arc::make_mut(&mut inode.durable), inode.current.len());
         }
         if fails {
             return Err(io::Error::from_raw_os_error(5));
         }
         self.unsynced.remove(&number);
-        if std::mem::take(&mut inode.has_lost) {
+        if std::mem::take(&mut inode.has_writeback_error) {
             return Err(io::Error::from_raw_os_error(5));
         }
         for sector in dirty {
@@ -504,7 +504,7 @@ impl Disk for SimDisk {
                 if !state.dirs.contains(parent) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
-                state.change()?;
+                state.count_change()?;
                 state.check_inodes(1)?;
                 state.create(path)
             }
@@ -512,13 +512,13 @@ impl Disk for SimDisk {
         if let OpenMode::Create { len } = mode {
             let len = usize::try_from(len).unwrap();
             if state.inodes[&inode].current.len() < len {
-                state.change()?;
+                state.count_change()?;
                 let file = state.inodes.get_mut(&inode).unwrap();
-                lengthen(Arc::make_mut(&mut file.current), len);
+                extend_zeroed(Arc::make_mut(&mut file.current), len);
                 state.unsynced.insert(inode);
             }
         }
-        Ok(Arc::new(SimFile { state: Arc::clone(&self.state), life: state.life, inode }))
+        Ok(Arc::new(SimFile { state: Arc::clone(&self.state), incarnation: state.incarnation, inode }))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -527,7 +527,7 @@ impl Disk for SimDisk {
 
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
         let mut state = self.lock_state();
-        state.change()?;
+        state.count_change()?;
         state.check_inodes(1)?;
         // Whole and durable before it has the name, as on a real disk.
         let inode = state.create_unnamed();
@@ -544,7 +544,7 @@ impl Disk for SimDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
-        state.change()?;
+        state.count_change()?;
         let Some(inode) = state.names.remove(path) else { return Ok(()) };
         state.names_changed = true;
         // Its space comes back. The inode stays, as a loss of power may bring its name back.
@@ -555,7 +555,7 @@ impl Disk for SimDisk {
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
-        state.change()?;
+        state.count_change()?;
         state.names.retain(|name, _| !name.starts_with(path));
         state.names_changed = true;
         state.dirs.retain(|name| !name.starts_with(path));
@@ -564,25 +564,25 @@ impl Disk for SimDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
-        state.change()?;
+        state.count_change()?;
         let missing = path.ancestors().filter(|dir| !state.dirs.contains(*dir)).count();
         state.check_inodes(missing)?;
         state.dirs.extend(path.ancestors().map(Path::to_owned));
         Ok(())
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.lock_state();
-        let name_of = |child: &Path| child.file_name().unwrap().to_str().unwrap().to_owned();
-        let files = below(&state.names, path).filter(|(name, _)| name.parent() == Some(path)).map(|(name, inode)| {
+        let file_name = |child: &Path| child.file_name().unwrap().to_str().unwrap().to_owned();
+        let files = entries_under(&state.names, path).filter(|(name, _)| name.parent() == Some(path)).map(|(name, inode)| {
             let inode = &state.inodes[inode];
             let len = inode.current.len() as u64;
-            Entry { name: name_of(name), is_dir: false, len, modified_millis: inode.modified_millis }
+            DirEntry { name: file_name(name), is_dir: false, len, modified_millis: inode.modified_millis }
         });
         let dirs = state.dirs.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
         let dirs = dirs.take_while(|name| name.starts_with(path)).filter(|name| name.parent() == Some(path));
-        let dirs = dirs.map(|name| Entry { name: name_of(name), is_dir: true, len: 0, modified_millis: 0 });
-        let mut entries: Vec<Entry> = files.chain(dirs).collect();
+        let dirs = dirs.map(|name| DirEntry { name: file_name(name), is_dir: true, len: 0, modified_millis: 0 });
+        let mut entries: Vec<DirEntry> = files.chain(dirs).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
@@ -590,14 +590,14 @@ impl Disk for SimDisk {
     /// One step of the file system: it survives a loss of power as a whole, or the folder above was not synced and nothing was said yet.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
-        let apart = state.other.as_ref().map(|(folder, _)| folder);
-        if apart.is_some_and(|folder| from == folder) {
+        let separate_mount = state.separate_mount.as_ref().map(|(mount_point, _)| mount_point);
+        if separate_mount.is_some_and(|mount_point| from == mount_point) {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
-        if apart.is_some_and(|folder| from.starts_with(folder) != to.starts_with(folder)) {
+        if separate_mount.is_some_and(|mount_point| from.starts_with(mount_point) != to.starts_with(mount_point)) {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
-        state.change()?;
+        state.count_change()?;
         let moved =
             |path: &Path| path.strip_prefix(from).ok().map(|rest| to.components().chain(rest.components()).collect());
         let State { names, durable_names, dirs, .. } = &mut *state;
@@ -616,36 +616,36 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
-        state.change()?;
+        state.count_change()?;
         let State { names, dirs, durable_names, .. } = &mut *state;
-        let here = |name: &Path| name.parent() == Some(path);
+        let is_child = |name: &Path| name.parent() == Some(path);
         // With a folder that is gone go all names in it.
         let is_gone =
             |name: &Path| name.ancestors().any(|dir| dir.parent() == Some(path) && dir != name && !dirs.contains(dir));
-        let known = below(durable_names, path).map(|(name, _)| name);
-        let gone: Vec<PathBuf> = known.filter(|name| here(name) || is_gone(name)).cloned().collect();
+        let known = entries_under(durable_names, path).map(|(name, _)| name);
+        let gone: Vec<PathBuf> = known.filter(|name| is_child(name) || is_gone(name)).cloned().collect();
         for name in &gone {
             durable_names.remove(name);
         }
         durable_names
-            .extend(below(names, path).filter(|(name, _)| here(name)).map(|(name, inode)| (name.clone(), *inode)));
+            .extend(entries_under(names, path).filter(|(name, _)| is_child(name)).map(|(name, inode)| (name.clone(), *inode)));
         Ok(())
     }
 
     fn volume(&self, _path: &Path) -> io::Result<Arc<dyn Volume>> {
-        Ok(Arc::new(SimVolume { state: Arc::clone(&self.state), life: self.lock_state().life }))
+        Ok(Arc::new(SimVolume { state: Arc::clone(&self.state), incarnation: self.lock_state().incarnation }))
     }
 
     #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a ratio")]
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let state = self.lock_state();
         if let Some(size) = state.size_sectors {
-            let available = size.saturating_sub(state.named_sectors());
+            let available = size.saturating_sub(state.linked_sectors());
             return Ok(DiskSpace { total: (size * SECTOR) as u64, available: (available * SECTOR) as u64 });
         }
         let total = 1 << 40;
-        let other = state.other.as_ref().filter(|(folder, _)| path.starts_with(folder)).map(|(_, used)| *used);
-        let available = other.or(state.used_ratio).map_or(total, |ratio| (total as f64 * (1.0 - ratio)) as u64);
+        let mount_ratio = state.separate_mount.as_ref().filter(|(dir, _)| path.starts_with(dir)).map(|(_, used)| *used);
+        let available = mount_ratio.or(state.used_ratio).map_or(total, |ratio| (total as f64 * (1.0 - ratio)) as u64);
         Ok(DiskSpace { total, available })
     }
 
@@ -656,11 +656,11 @@ impl Disk for SimDisk {
     }
 
     fn device(&self, path: &Path) -> io::Result<DeviceId> {
-        let is_apart = self.lock_state().other.as_ref().is_some_and(|(folder, _)| path.starts_with(folder));
-        Ok(DeviceId(if is_apart { 2 } else { 1 }))
+        let is_separate_mount = self.lock_state().separate_mount.as_ref().is_some_and(|(dir, _)| path.starts_with(dir));
+        Ok(DeviceId(if is_separate_mount { 2 } else { 1 }))
     }
 
-    fn machine_run(&self) -> Option<String> {
+    fn boot_id(&self) -> Option<String> {
         let (machine, run) = self.lock_state().boot;
         Some(format!("{machine}-{run}"))
     }
@@ -670,13 +670,13 @@ impl Disk for SimDisk {
         if !state.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(Box::new(SimLock { state: Arc::downgrade(&self.state), life: state.life, path: path.to_owned() }))
+        Ok(Box::new(SimLock { state: Arc::downgrade(&self.state), incarnation: state.incarnation, path: path.to_owned() }))
     }
 }
 
 struct SimLock {
     state: Weak<Mutex<State>>,
-    life: u64,
+    incarnation: u64,
     path: PathBuf,
 }
 
@@ -686,7 +686,7 @@ impl Drop for SimLock {
     fn drop(&mut self) {
         if let Some(state) = self.state.upgrade() {
             let mut state = state.lock().unwrap();
-            if state.life == self.life {
+            if state.incarnation == self.incarnation {
                 state.locks.remove(&self.path);
             }
         }
@@ -695,16 +695,16 @@ impl Drop for SimLock {
 
 struct SimVolume {
     state: Arc<Mutex<State>>,
-    life: u64,
+    incarnation: u64,
 }
 
 impl Volume for SimVolume {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state.lock().unwrap();
-        if state.life != self.life {
+        if state.incarnation != self.incarnation {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        state.change()?;
+        state.count_change()?;
         state.volume_syncs += 1;
         if state.volume_syncs_to_fail > 0 {
             state.volume_syncs_to_fail -= 1;
@@ -719,7 +719,7 @@ impl Volume for SimVolume {
         for inode in inodes {
             if let Err(error) = state.sync(inode) {
                 result = Err(error);
-                state.inodes.get_mut(&inode).into_iter().for_each(|inode| inode.has_lost = true);
+                state.inodes.get_mut(&inode).into_iter().for_each(|inode| inode.has_writeback_error = true);
                 state.unsynced.insert(inode);
             }
         }
@@ -733,7 +733,7 @@ impl Volume for SimVolume {
 
 struct SimFile {
     state: Arc<Mutex<State>>,
-    life: u64,
+    incarnation: u64,
     inode: u64,
 }
 
@@ -741,26 +741,26 @@ impl SimFile {
     /// The disk, for handles of this life.
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock().unwrap();
-        if state.life == self.life { Ok(state) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+        if state.incarnation == self.incarnation { Ok(state) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 }
 
 impl File for SimFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let mut state = self.state()?;
-        let Inode { current, cold, .. } = state.inodes.get_mut(&self.inode).unwrap();
+        let Inode { current, uncached_pages, .. } = state.inodes.get_mut(&self.inode).unwrap();
         let start = usize::try_from(offset).unwrap();
         let found = current.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         buffer.copy_from_slice(found);
-        while let Some(page) = cold.range(pages(start, buffer.len())).next().copied() {
-            cold.remove(&page);
+        while let Some(page) = uncached_pages.range(pages(start, buffer.len())).next().copied() {
+            uncached_pages.remove(&page);
         }
         Ok(())
     }
 
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
         let wanted = pages(usize::try_from(offset).unwrap(), buffer.len());
-        if self.state()?.inodes[&self.inode].cold.range(wanted).next().is_some() {
+        if self.state()?.inodes[&self.inode].uncached_pages.range(wanted).next().is_some() {
             return Ok(false);
         }
         self.read_exact_at(offset, buffer).map(|()| true)
@@ -768,13 +768,13 @@ impl File for SimFile {
 
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
-        state.change()?;
+        state.count_change()?;
         state.write(self.inode, usize::try_from(offset).unwrap(), buffer)
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.state()?;
-        state.change()?;
+        state.count_change()?;
         state.sync(self.inode)
     }
 
@@ -784,7 +784,7 @@ impl File for SimFile {
 
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
         let mut state = self.state()?;
-        state.change()?;
+        state.count_change()?;
         let (start, len) = (usize::try_from(offset).unwrap(), usize::try_from(len).unwrap());
         let inode = state.inodes.get_mut(&self.inode).unwrap();
         let end = (start + len).min(inode.current.len());

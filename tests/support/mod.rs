@@ -96,33 +96,33 @@ impl Running {
     }
 
     /// The same in a given folder and with a changed environment.
-    pub async fn start_in(folder: TempDir, brokers: &str, change: impl FnOnce(Env) -> Env) -> Outcome<Running> {
-        let running = Running::begin(folder, brokers, change).await?;
+    pub async fn start_in(folder: TempDir, brokers: &str, customize_env: impl FnOnce(Env) -> Env) -> Outcome<Running> {
+        let running = Running::start_without_waiting(folder, brokers, customize_env).await?;
         running.container.settled().await;
         Ok(running)
     }
 
     /// The same without waiting for the brokers.
-    pub async fn begin(folder: TempDir, brokers: &str, change: impl FnOnce(Env) -> Env) -> Outcome<Running> {
+    pub async fn start_without_waiting(dir: TempDir, brokers: &str, customize_env: impl FnOnce(Env) -> Env) -> Outcome<Running> {
         let (admin, namesrv) = (free_port(), free_port());
-        let text = configuration(folder.path(), admin, namesrv, brokers);
-        Running::from_text(folder, &text, (admin, namesrv), change).await
+        let text = configuration(dir.path(), admin, namesrv, brokers);
+        Running::from_text(dir, &text, (admin, namesrv), customize_env).await
     }
 
     /// The same with another text, which has these ports of the container and its NameServer.
     pub async fn from_text(
-        folder: TempDir,
+        dir: TempDir,
         text: &str,
         (admin, namesrv): (u16, u16),
-        change: impl FnOnce(Env) -> Env,
+        customize_env: impl FnOnce(Env) -> Env,
     ) -> Outcome<Running> {
-        let file = folder.path().join("container.toml");
+        let file = dir.path().join("container.toml");
         let outside = container::outside();
         let (config, _warnings) = Config::load(&file, text.as_bytes(), &outside)?;
-        let env = change(container::environment(&config.container)?);
+        let env = customize_env(container::environment(&config.container)?);
         let container = Container::start(config, outside, &env).await?;
         let (admin, namesrv) = (format!("127.0.0.1:{admin}"), format!("127.0.0.1:{namesrv}"));
-        Ok(Running { container, folder, admin, namesrv, env })
+        Ok(Running { container, folder: dir, admin, namesrv, env })
     }
 
     /// A file in the container's folder.
@@ -200,7 +200,7 @@ impl Peer {
     }
 
     /// Closes the connection to a server; the next request makes a new one.
-    pub fn hang_up(&self, address: &str) {
+    pub fn disconnect(&self, address: &str) {
         self.client.forget(address, "nobody waits for its answers any more");
     }
 
@@ -380,7 +380,7 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
 }
 
 /// Keys of a broker that refuses no send because the machine has stood still for a moment.
-pub const PATIENT: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";
+pub const NO_FAST_FAILURE: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";
 
 /// Reports that the calling test, or a part of it, cannot run on this machine. With `CI=true` the test fails instead.
 pub fn skip(reason: &str) {

@@ -15,32 +15,32 @@ pub struct Process {
 impl Process {
     /// Runs `command`, which runs a container, and waits until all its brokers serve.
     pub fn start(command: &mut Command) -> Outcome<Process> {
-        let (process, table) = Process::begin(command)?;
-        let last = table.lines().last().and_then(|last| last.split_once(" brokers serve after "));
+        let (process, output) = Process::begin(command)?;
+        let last = output.lines().last().and_then(|last| last.split_once(" brokers serve after "));
         match last.and_then(|(serving, _)| serving.split_once(" of ")) {
             Some((serving, all)) if serving == all => Ok(process),
-            _ => Err(format!("not all brokers serve:\n{table}").into()),
+            _ => Err(format!("not all brokers serve:\n{output}").into()),
         }
     }
 
     /// The same without asking how many serve: a group may elect its leader a little later. Returns what the program said too.
     pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
-        Process::until_it_says(command, " brokers serve after ")
+        Process::start_until_output(command, " brokers serve after ")
     }
 
     /// Runs any program, and waits for a line with these words.
-    pub fn until_it_says(command: &mut Command, words: &str) -> Outcome<(Process, String)> {
+    pub fn start_until_output(command: &mut Command, expected: &str) -> Outcome<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
         let process = Process { child };
         let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
-        let mut table = String::new();
-        while lines.read_line(&mut table)? > 0 {
-            if table.lines().last().is_some_and(|last| last.contains(words)) {
-                return Ok((process, table));
+        let mut output = String::new();
+        while lines.read_line(&mut output)? > 0 {
+            if output.lines().last().is_some_and(|last| last.contains(expected)) {
+                return Ok((process, output));
             }
         }
-        Err(format!("the process ended before its brokers served:\n{table}").into())
+        Err(format!("the process ended before its brokers served:\n{output}").into())
     }
 
     /// SIGKILL: nothing is flushed, nothing is said.
@@ -58,7 +58,7 @@ impl Process {
     }
 
     /// Its end, which somebody has asked for.
-    pub fn ended(mut self) -> Outcome<ExitStatus> {
+    pub fn wait_for_exit(mut self) -> Outcome<ExitStatus> {
         Ok(self.child.wait()?)
     }
 

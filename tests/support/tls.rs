@@ -13,25 +13,25 @@ use tokio_rustls::client::TlsStream;
 
 const NAME: &str = "proxy.test";
 
-pub struct Issued {
+pub struct TestCertificate {
     /// The lines of `[proxy]` that name the files.
-    pub keys: String,
+    pub config_lines: String,
     connector: TlsConnector,
 }
 
-impl Issued {
+impl TestCertificate {
     /// Writes `proxy.crt` and `proxy.key` into the folder.
-    pub fn new(folder: &Path) -> Result<Issued, Box<dyn std::error::Error>> {
-        let made = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
-        let (chain, key) = (folder.join("proxy.crt"), folder.join("proxy.key"));
-        fs::write(&chain, pem("CERTIFICATE", made.cert.der()))?;
-        fs::write(&key, pem("PRIVATE KEY", &made.signing_key.serialize_der()))?;
+    pub fn new(dir: &Path) -> Result<TestCertificate, Box<dyn std::error::Error>> {
+        let generated = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
+        let (chain, key) = (dir.join("proxy.crt"), dir.join("proxy.key"));
+        fs::write(&chain, pem("CERTIFICATE", generated.cert.der()))?;
+        fs::write(&key, pem("PRIVATE KEY", &generated.signing_key.serialize_der()))?;
         let mut roots = RootCertStore::empty();
-        roots.add(made.cert.into())?;
+        roots.add(generated.cert.into())?;
         #[expect(deprecated, reason = "ring, as the server has it")]
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        let keys = format!("tlsTestModeEnable = false\ntlsCertPath = {chain:?}\ntlsKeyPath = {key:?}\n");
-        Ok(Issued { keys, connector: Arc::new(config).into() })
+        let config_lines = format!("tlsTestModeEnable = false\ntlsCertPath = {chain:?}\ntlsKeyPath = {key:?}\n");
+        Ok(TestCertificate { config_lines, connector: Arc::new(config).into() })
     }
 
     /// Fails unless the server shows this certificate.

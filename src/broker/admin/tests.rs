@@ -1,8 +1,8 @@
 //! Administrators' requests: topics, groups, statistics, the broker, forwarding.
 
-use crate::broker::clients::handler::broker_to_client::progress_of;
+use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
-use crate::broker::metadata::creation_latency::{Creation, CreationTimes};
+use crate::broker::metadata::creation_latency::{CreationKind, CreationHistogram};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::testing::{Bench, START, command, shown, topic_fields};
 use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
@@ -34,7 +34,7 @@ fn topic_with<'a>(topic: &'a str, changes: &[(&'a str, &'a str)]) -> Vec<(&'a st
 }
 
 #[test]
-fn topics_are_checked_as_in_java() {
+fn topics_are_validated_as_in_java() {
     let mut bench = Bench::new();
     let mut check = |topic: &str, changes: &[(&str, &str)], code: i32, remark: &str| {
         check(&mut bench, UPDATE_AND_CREATE_TOPIC, &topic_with(topic, changes), (code, remark));
@@ -51,20 +51,20 @@ fn topics_are_checked_as_in_java() {
     check("t", &[("topicFilterType", "X")], 29, r#"topicFilterType is "X", expected SINGLE_TAG or MULTI_TAG"#);
     check("u", &[("attributes", "+colour=red")], 1, "unsupported key: colour");
     check("t", &[("perm", "x")], 1, r#"CreateTopicRequestHeader: the field perm is "x", expected a 32-bit number"#);
-    assert!(bench.machine.core.catalogue.topics.get("u").is_none());
+    assert!(bench.machine.core.metadata.topics.get("u").is_none());
     let expected = r#"{"attributes":{"message.type":"FIFO"},"order":false,"perm":6,"readQueueNums":2,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":2}"#;
     assert_eq!(body(&mut bench, GET_TOPIC_CONFIG, &[("topic", "t")]), expected);
 }
 
 #[test]
-fn a_list_of_topics_is_taken_whole_or_not() {
+fn a_topic_list_is_applied_atomically() {
     let mut bench = Bench::new();
     let bad = r#"{"topicConfigList":[{"topicName":"a"},{"topicName":"TBW102"}]}"#;
     assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], bad).code, 29);
-    assert!(bench.machine.core.catalogue.topics.get("a").is_none());
+    assert!(bench.machine.core.metadata.topics.get("a").is_none());
     let good = r#"{"topicConfigList":[{"topicName":"a"},{"topicName":"b2","attributes":{"+message.type":"DELAY"}}]}"#;
     assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], good).code, 0);
-    assert_eq!(bench.machine.core.catalogue.topics.get("b2").unwrap().1.attributes["message.type"], "DELAY");
+    assert_eq!(bench.machine.core.metadata.topics.get("b2").unwrap().1.attributes["message.type"], "DELAY");
     assert_eq!(bench.ask(UPDATE_AND_CREATE_TOPIC_LIST, &[], "nonsense").code, 1);
 }
 
@@ -72,8 +72,8 @@ fn a_list_of_topics_is_taken_whole_or_not() {
 fn a_change_is_acknowledged_when_it_is_on_disk() {
     let mut bench = Bench::new();
     bench.disk_works = false;
-    let answer = bench.ask(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), "");
-    assert_eq!(shown(&answer), (1, "topics.json not written: no space".to_owned(), String::new()));
+    let response = bench.ask(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), "");
+    assert_eq!(shown(&response), (1, "topics.json not written: no space".to_owned(), String::new()));
     bench.disk_works = true;
     bench.written.clear();
     let retried = bench.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), ""));
@@ -81,7 +81,7 @@ fn a_change_is_acknowledged_when_it_is_on_disk() {
     bench.pass(1_000);
     assert_eq!(bench.answer(retried).unwrap().code, 0);
     assert_eq!(bench.written, [ConfigFile::Topics]);
-    assert!(bench.outside.iter().any(|action| matches!(action, Action::Announce)));
+    assert!(bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)));
     bench.create_topic("t");
     assert_eq!(bench.written, [ConfigFile::Topics], "nothing changed, nothing is written");
 }
@@ -99,20 +99,20 @@ fn creations_are_timed_until_they_are_on_disk() {
     let late = bench.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("v"), ""));
     bench.pass(1_001);
     assert_eq!(bench.answer(late).unwrap().code, 0);
-    let quick = |buckets| CreationTimes { buckets, sum_millis: 0 };
-    let topic = |is_system| Creation::Topic { is_system };
+    let quick = |buckets| CreationHistogram { buckets, sum_millis: 0 };
+    let topic = |is_system| CreationKind::Topic { is_system };
     let expected = [
         (topic(false), false, quick([1, 0, 0, 0, 0, 0])),
-        (topic(false), true, CreationTimes { buckets: [1, 0, 0, 1, 0, 0], sum_millis: 1_001 }),
+        (topic(false), true, CreationHistogram { buckets: [1, 0, 0, 1, 0, 0], sum_millis: 1_001 }),
         (topic(true), false, quick([1, 0, 0, 0, 0, 0])),
-        (Creation::Group, false, quick([1, 0, 0, 0, 0, 0])),
-        (Creation::Group, true, quick([1, 0, 0, 0, 0, 0])),
+        (CreationKind::Group, false, quick([1, 0, 0, 0, 0, 0])),
+        (CreationKind::Group, true, quick([1, 0, 0, 0, 0, 0])),
     ];
-    assert_eq!(bench.snapshot().creations, expected);
+    assert_eq!(bench.snapshot().creation_latency, expected);
 }
 
 #[test]
-fn a_deleted_topic_leaves_nothing() {
+fn deleting_a_topic_removes_its_queues_offsets_and_stats() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -130,18 +130,18 @@ fn a_deleted_topic_leaves_nothing() {
 }
 
 #[test]
-fn tables_come_whole_or_in_pages() {
+fn the_topic_table_is_returned_whole_or_paginated() {
     let mut bench = Bench::new();
     for number in 0..10 {
         bench.create_topic(&format!("t{number}"));
     }
-    let total = bench.machine.core.catalogue.topics.len();
-    let version = String::from_utf8(json::to_java(bench.machine.core.catalogue.topics.version())).unwrap();
+    let total = bench.machine.core.metadata.topics.len();
+    let version = String::from_utf8(json::to_java(bench.machine.core.metadata.topics.version())).unwrap();
     let mut check = |fields: &[(&str, &str)], expected: usize| {
-        let answer = bench.ask(GET_ALL_TOPIC_CONFIG, fields, "");
+        let response = bench.ask(GET_ALL_TOPIC_CONFIG, fields, "");
         let table: crate::protocol::body::topic::TopicConfigAndMapping =
-            json::from_java(&answer.body.to_bytes()).unwrap();
-        let counts = (table.topic_config_table.len(), answer.ext.get("totalTopicNum").map(str::to_owned));
+            json::from_java(&response.body.to_bytes()).unwrap();
+        let counts = (table.topic_config_table.len(), response.ext.get("totalTopicNum").map(str::to_owned));
         assert_eq!(counts, (expected, Some(total.to_string())), "{fields:?}");
     };
     check(&[], total);
@@ -154,7 +154,7 @@ fn tables_come_whole_or_in_pages() {
 }
 
 #[test]
-fn groups_are_checked_shown_and_deleted() {
+fn groups_are_validated_queried_and_deleted() {
     let mut bench = Bench::new();
     let put = |bench: &mut Bench, body: &str| bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body);
     assert_eq!(put(&mut bench, r#"{"groupName":"g","retryMaxTimes":3}"#).code, 0);
@@ -165,7 +165,7 @@ fn groups_are_checked_shown_and_deleted() {
     assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[], list).code, 29);
     for absent in ["h", "i"] {
         let code = bench.ask(GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", absent)], "").code;
-        assert_eq!((code, bench.machine.core.catalogue.groups.get(absent)), (26, None), "asking does not create");
+        assert_eq!((code, bench.machine.core.metadata.groups.get(absent)), (26, None), "asking does not create");
     }
     assert!(body(&mut bench, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
     bench.create_topic("t");
@@ -180,7 +180,7 @@ fn groups_are_checked_shown_and_deleted() {
 }
 
 #[test]
-fn a_topic_can_be_taken_from_a_group() {
+fn a_group_can_be_forbidden_to_read_a_topic() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -188,16 +188,16 @@ fn a_topic_can_be_taken_from_a_group() {
         let fields = [&[("group", "g"), ("topic", "t")], readable].concat();
         assert_eq!(body(&mut bench, UPDATE_AND_GET_GROUP_FORBIDDEN, &fields), expected);
     };
-    let shows = |readable: bool| format!(r#"{{"group":"g","readable":{readable},"topic":"t"}}"#);
-    check(&[], &shows(true));
-    check(&[("readable", "false")], &shows(false));
-    check(&[], &shows(false));
-    check(&[("readable", "true")], &shows(true));
-    assert!(bench.machine.core.catalogue.groups.to_table().forbidden_table.is_empty());
+    let expected_body = |readable: bool| format!(r#"{{"group":"g","readable":{readable},"topic":"t"}}"#);
+    check(&[], &expected_body(true));
+    check(&[("readable", "false")], &expected_body(false));
+    check(&[], &expected_body(false));
+    check(&[("readable", "true")], &expected_body(true));
+    assert!(bench.machine.core.metadata.groups.to_table().forbidden_table.is_empty());
 }
 
 #[test]
-fn progress_is_told_with_times() {
+fn consume_stats_include_store_timestamps() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -206,13 +206,13 @@ fn progress_is_told_with_times() {
         bench.produce("t", 0, body, "");
     }
     bench.commit("t", "g", 2);
-    let answer = bench.ask(GET_CONSUME_STATS, &[("consumerGroup", "g")], "");
-    let stats: ConsumeStats = json::from_java(&answer.body.to_bytes()).unwrap();
+    let response = bench.ask(GET_CONSUME_STATS, &[("consumerGroup", "g")], "");
+    let stats: ConsumeStats = json::from_java(&response.body.to_bytes()).unwrap();
     let progress: Vec<_> = stats.offset_table.iter().map(|(queue, offset)| (queue.queue_id, *offset)).collect();
     let first = OffsetWrapper { broker_offset: 3, consumer_offset: 2, last_timestamp: START.0 + 2_000, pull_offset: 2 };
     assert_eq!(progress, [(0, first), (1, OffsetWrapper::default())]);
-    let answer = bench.ask(GET_TOPIC_STATS_INFO, &[("topic", "t")], "");
-    let stats: TopicStatsTable = json::from_java(&answer.body.to_bytes()).unwrap();
+    let response = bench.ask(GET_TOPIC_STATS_INFO, &[("topic", "t")], "");
+    let stats: TopicStatsTable = json::from_java(&response.body.to_bytes()).unwrap();
     let ends: Vec<_> =
         stats.offset_table.values().map(|end| (end.min_offset, end.max_offset, end.last_update_timestamp)).collect();
     assert_eq!(ends, [(0, 3, START.0 + 3_000), (0, 0, 0)]);
@@ -230,12 +230,12 @@ fn offsets_are_copied_and_compared() {
     bench.commit("t", "h", 5);
     check(&mut bench, CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "i")], (0, ""));
     assert_eq!(bench.machine.core.consumption.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
-    let ask = |bench: &mut Bench, filtered: &str, compared: &str| {
+    let query_correction = |bench: &mut Bench, filtered: &str, compared: &str| {
         body(bench, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", filtered), ("compareGroup", compared)])
     };
-    assert_eq!(ask(&mut bench, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
-    assert_eq!(ask(&mut bench, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
-    assert_eq!(ask(&mut bench, "", "h"), r#"{"correctionOffsets":{"0":2}}"#);
+    assert_eq!(query_correction(&mut bench, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
+    assert_eq!(query_correction(&mut bench, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
+    assert_eq!(query_correction(&mut bench, "", "h"), r#"{"correctionOffsets":{"0":2}}"#);
     assert_eq!(
         bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)),
         Some(QueueOffset(2)),
@@ -244,7 +244,7 @@ fn offsets_are_copied_and_compared() {
 }
 
 #[test]
-fn units_of_a_queue_are_shown() {
+fn consume_queue_entries_can_be_queried() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.produce("t", 1, "one", "");
@@ -266,8 +266,8 @@ fn runtime_info_has_every_key_tools_read() {
     bench.create_topic("t");
     bench.produce("t", 0, "one", "");
     bench.pass(10_000);
-    let answer = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
-    let table = json::from_java::<KvTable>(&answer.body.to_bytes()).unwrap().table;
+    let response = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
+    let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
     let expected = [
         ("brokerActive", "true"),
         ("brokerVersionDesc", "V5_5_0"),
@@ -322,7 +322,7 @@ fn runtime_info_has_every_key_tools_read() {
 }
 
 #[test]
-fn configuration_changes_what_it_says() {
+fn broker_config_updates_are_validated_and_applied() {
     let mut bench = Bench::new();
     let before = body(&mut bench, GET_BROKER_CONFIG, &[]);
     assert!(before.contains("\nbrokerPermission=6\n"), "{before}");
@@ -337,8 +337,8 @@ fn configuration_changes_what_it_says() {
         (29, "listenPort cannot be changed while the broker runs: change it in container.toml and restart the broker"),
     );
     check("brokerPermission=4", (0, ""));
-    assert!(bench.outside.iter().any(|action| matches!(action, Action::Announce)), "NameServers hear of it");
-    assert_eq!(bench.machine.core.announcement().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
+    assert!(bench.outside.iter().any(|action| matches!(action, Action::RegisterTopics)), "NameServers hear of it");
+    assert_eq!(bench.machine.core.registration_info().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
     assert!(body(&mut bench, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
     let sent_by_an_old_route = bench.produce("t", 0, "x", "");
     assert_eq!(sent_by_an_old_route.code, 0);
@@ -346,16 +346,16 @@ fn configuration_changes_what_it_says() {
 
 /// A Java master that is back waits for ever for a member that does not answer 60, and takes over what has no lower version.
 #[test]
-fn a_java_master_is_told_of_no_timer_messages() {
+fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut bench = Bench::new();
-    let answer = bench.ask(GET_TIMER_CHECK_POINT, &[], "");
+    let response = bench.ask(GET_TIMER_CHECK_POINT, &[], "");
     let numbers: Vec<i64> =
-        answer.body.to_bytes().chunks(8).map(|chunk| i64::from_be_bytes(chunk.try_into().unwrap())).collect();
-    assert_eq!((answer.code, numbers), (0, vec![bench.now.wall.0, 0, 0, 0, -1, 0, 0]));
+        response.body.to_bytes().chunks(8).map(|chunk| i64::from_be_bytes(chunk.try_into().unwrap())).collect();
+    assert_eq!((response.code, numbers), (0, vec![bench.now.wall.0, 0, 0, 0, -1, 0, 0]));
 }
 
 #[test]
-fn slaves_and_tools_get_the_tables() {
+fn metadata_tables_are_served_to_slaves_and_tools() {
     let mut bench = Bench::new();
     bench.commit("t", "g", 3);
     assert!(body(&mut bench, GET_ALL_CONSUMER_OFFSET, &[]).contains(r#""t@g":{"0":3}"#));
@@ -374,7 +374,7 @@ fn slaves_and_tools_get_the_tables() {
 }
 
 #[test]
-fn clients_are_asked_through_the_broker() {
+fn admin_requests_are_forwarded_to_clients() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -387,7 +387,7 @@ fn clients_are_asked_through_the_broker() {
     let direct = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
     bench.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &direct, ""));
     let calls = bench.outside.iter().map(|action| match action {
-        Action::Call { to, command, then } => (to.0, command.code, *then == id, command.body.len() > 90),
+        Action::CallClient { to, command, then } => (to.0, command.code, *then == id, command.body.len() > 90),
         other => panic!("{other:?}"),
     });
     assert_eq!(calls.collect::<Vec<_>>(), [(1, 307, true, false), (1, 309, false, true)]);
@@ -397,14 +397,14 @@ fn clients_are_asked_through_the_broker() {
 }
 
 /// The clients a request for the progress of `t` goes on to, by connection, or its refusal.
-fn asked(bench: &mut Bench, group: &str, client: &str) -> Result<Vec<u64>, String> {
+fn status_request_targets(bench: &mut Bench, group: &str, client: &str) -> Result<Vec<u64>, String> {
     bench.outside.clear();
     let fields = [("topic", "t"), ("group", group), ("clientAddr", client)];
     let id = bench.send_from(9, command(INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &fields, ""));
-    if let Some(answer) = bench.answer(id) {
-        return if answer.code == 0 { Ok(Vec::new()) } else { Err(answer.remark.unwrap()) };
+    if let Some(response) = bench.answer(id) {
+        return if response.code == 0 { Ok(Vec::new()) } else { Err(response.remark.unwrap()) };
     }
-    let [Action::CallAll { clients, command, then }] = bench.outside.as_slice() else { panic!("{:?}", bench.outside) };
+    let [Action::CallClients { clients, command, then }] = bench.outside.as_slice() else { panic!("{:?}", bench.outside) };
     assert_eq!((command.code, *then), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
     let header = (command.ext.get("topic"), command.ext.get("group"), command.ext.get("clientAddr"));
     assert_eq!(header, (Some("t"), Some(group), None));
@@ -412,35 +412,35 @@ fn asked(bench: &mut Bench, group: &str, client: &str) -> Result<Vec<u64>, Strin
 }
 
 #[test]
-fn members_are_asked_how_far_they_have_come() {
+fn consumer_status_is_collected_from_group_members() {
     let mut bench = Bench::new();
     bench.create_topic("t");
-    let nobody = "No Any Consumer online in the consumer group: [g]".to_owned();
-    assert_eq!(asked(&mut bench, "g", ""), Err(nobody));
+    let no_consumer_error = "No Any Consumer online in the consumer group: [g]".to_owned();
+    assert_eq!(status_request_targets(&mut bench, "g", ""), Err(no_consumer_error));
     bench.beat(1, "g", &["t"]);
     bench.beat(2, "g", &["t"]);
-    assert_eq!(asked(&mut bench, "g", ""), Ok(vec![1, 2]));
-    assert_eq!(asked(&mut bench, "g", "client-2"), Ok(vec![2]));
-    assert_eq!(asked(&mut bench, "g", "client-7"), Ok(vec![]));
+    assert_eq!(status_request_targets(&mut bench, "g", ""), Ok(vec![1, 2]));
+    assert_eq!(status_request_targets(&mut bench, "g", "client-2"), Ok(vec![2]));
+    assert_eq!(status_request_targets(&mut bench, "g", "client-7"), Ok(vec![]));
     let body = r#"{"messageQueueTable":{{"brokerName":"b","queueId":1,"topic":"t"}:7}}"#;
-    let answered = |client: &str, code: i32, body: &str| {
+    let client_response = |client: &str, code: i32, body: &str| {
         (client.into(), Command { code, body: body.to_owned().into_bytes().into(), ..Command::default() })
     };
-    let all = vec![answered("client-1", 0, body), answered("client-2", 1, body), answered("client-3", 0, "?")];
+    let all = vec![client_response("client-1", 0, body), client_response("client-2", 1, body), client_response("client-3", 0, "?")];
     let expected =
         r#"{"consumerTable":{"client-1":{{"brokerName":"b","queueId":1,"topic":"t"}:7}},"messageQueueTable":{}}"#;
-    assert_eq!(shown(&progress_of(all)), (0, String::new(), expected.to_owned()));
+    assert_eq!(shown(&merge_consumer_status(all)), (0, String::new(), expected.to_owned()));
 }
 
 #[test]
-fn queues_of_unknown_topics_are_cleaned_by_hand() {
+fn clean_unused_topic_deletes_queues_of_unknown_topics() {
     let mut bench = Bench::new();
     for topic in ["t", "u"] {
         bench.create_topic(topic);
         bench.produce(topic, 0, "one", "");
     }
     bench.produce("u", 0, "later", "DELAY\u{1}1\u{2}");
-    bench.machine.core.catalogue.topics.remove(bench.now.wall, "t");
+    bench.machine.core.metadata.topics.remove(bench.now.wall, "t");
     let topics =
         |bench: &Bench| bench.machine.core.turn.view.topics().iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(topics(&bench), ["SCHEDULE_TOPIC_XXXX", "t", "u"]);
@@ -453,7 +453,7 @@ fn queues_of_unknown_topics_are_cleaned_by_hand() {
 }
 
 #[test]
-fn a_group_is_moved_by_the_broker() {
+fn offsets_are_reset_on_the_broker_side() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -490,19 +490,19 @@ fn a_group_is_moved_by_the_broker() {
         &reset("t", "g", "0", "6", "0"),
         (1, "Target offset 6 not in consume queue range [0-4]"),
     );
-    let moved = |queues: &[(i32, i64)]| {
+    let reset_body = |queues: &[(i32, i64)]| {
         let one =
             |(queue, offset): &(i32, i64)| format!(r#"{{"brokerName":"b","queueId":{queue},"topic":"t"}}:{offset}"#);
         let table: Vec<_> = queues.iter().map(one).collect();
         format!(r#"{{"offsetTable":{{{}}}}}"#, table.join(","))
     };
-    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "3", "0")), moved(&[(0, 3)]));
+    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "3", "0")), reset_body(&[(0, 3)]));
     assert_eq!(bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
     assert_eq!(
         body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "-1", "-1", &time)),
-        moved(&[(0, 1), (1, 0)])
+        reset_body(&[(0, 1), (1, 0)])
     );
-    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")), moved(&[(0, 4)]));
+    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")), reset_body(&[(0, 4)]));
 }
 
 #[test]

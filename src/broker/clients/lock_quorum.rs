@@ -14,73 +14,73 @@ use crate::protocol::body::lock::LockRequest;
 
 /// Votes under way, each under the key of whoever waits for it.
 #[derive(Debug)]
-pub struct Votes<K> {
-    open: BTreeMap<K, Vote>,
+pub struct LockVotes<K> {
+    pending: BTreeMap<K, LockVote>,
 }
 
 #[derive(Debug)]
-struct Vote {
-    asked: LockRequest,
+struct LockVote {
+    request: LockRequest,
     granted: BTreeMap<LockedQueue, usize>,
-    missing: usize,
+    responses_pending: usize,
     quorum: usize,
 }
 
 /// How a vote has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub struct VoteOutcome {
     /// What was asked for.
-    pub asked: LockRequest,
+    pub request: LockRequest,
     /// Granted by enough.
     pub locked: BTreeSet<LockedQueue>,
     /// Granted by too few, this broker perhaps among them.
     pub refused: BTreeSet<LockedQueue>,
 }
 
-impl<K> Default for Votes<K> {
+impl<K> Default for LockVotes<K> {
     fn default() -> Self {
-        Votes { open: BTreeMap::new() }
+        LockVotes { pending: BTreeMap::new() }
     }
 }
 
-impl<K: Ord + Copy> Votes<K> {
+impl<K: Ord + Copy> LockVotes<K> {
     /// Begins with the grants of this broker; `others` will answer. Ends at once when nobody will.
     pub fn begin(
         &mut self,
         key: K,
-        asked: LockRequest,
-        own: BTreeSet<LockedQueue>,
+        request: LockRequest,
+        local_grants: BTreeSet<LockedQueue>,
         others: usize,
         quorum: usize,
-    ) -> Option<Outcome> {
-        let granted = own.into_iter().map(|queue| (queue, 1)).collect();
-        let vote = Vote { asked, granted, missing: others, quorum };
+    ) -> Option<VoteOutcome> {
+        let granted = local_grants.into_iter().map(|queue| (queue, 1)).collect();
+        let vote = LockVote { request, granted, responses_pending: others, quorum };
         if others == 0 {
-            return Some(vote.end());
+            return Some(vote.into_outcome());
         }
-        self.open.insert(key, vote);
+        self.pending.insert(key, vote);
         None
     }
 
     /// One of the others has granted these, or has not answered; the result after the last of them.
-    pub fn answered(&mut self, key: K, granted: BTreeSet<LockedQueue>) -> Option<Outcome> {
-        let vote = self.open.get_mut(&key)?;
-        for queue in granted.into_iter().filter(|queue| vote.asked.mq_set.contains(queue)) {
+    pub fn record_response(&mut self, key: K, granted: BTreeSet<LockedQueue>) -> Option<VoteOutcome> {
+        let vote = self.pending.get_mut(&key)?;
+        for queue in granted.into_iter().filter(|queue| vote.request.mq_set.contains(queue)) {
             *vote.granted.entry(queue).or_default() += 1;
         }
-        vote.missing -= 1;
-        if vote.missing > 0 {
+        vote.responses_pending -= 1;
+        if vote.responses_pending > 0 {
             return None;
         }
-        self.open.remove(&key).map(Vote::end)
+        self.pending.remove(&key).map(LockVote::into_outcome)
     }
 }
 
-impl Vote {
-    fn end(self) -> Outcome {
-        let enough = |queue: &LockedQueue| self.granted.get(queue).is_some_and(|votes| *votes >= self.quorum);
-        let (locked, refused) = self.asked.mq_set.iter().cloned().partition(enough);
-        Outcome { asked: self.asked, locked, refused }
+impl LockVote {
+    fn into_outcome(self) -> VoteOutcome {
+        let has_quorum = |queue: &LockedQueue| self.granted.get(queue).is_some_and(|votes| *votes >= self.quorum);
+        let (locked, refused) = self.request.mq_set.iter().cloned().partition(has_quorum);
+        VoteOutcome { request: self.request, locked, refused }
     }
 }
 
@@ -94,17 +94,17 @@ mod tests {
     }
 
     /// Asks for the queues 0, 1 and 2 with a quorum of 2; what this broker grants, what each other one does.
-    fn check(own: &[i32], others: &[&[i32]], locked: &[i32]) {
-        let asked = LockRequest { mq_set: queues(&[0, 1, 2]), ..LockRequest::default() };
-        let mut votes = Votes::default();
-        let mut outcome = votes.begin(7, asked.clone(), queues(own), others.len(), 2);
+    fn check(local_grants: &[i32], others: &[&[i32]], locked: &[i32]) {
+        let request = LockRequest { mq_set: queues(&[0, 1, 2]), ..LockRequest::default() };
+        let mut votes = LockVotes::default();
+        let mut outcome = votes.begin(7, request.clone(), queues(local_grants), others.len(), 2);
         for granted in others {
             assert_eq!(outcome, None);
-            outcome = votes.answered(7, queues(granted));
+            outcome = votes.record_response(7, queues(granted));
         }
         let refused = queues(&[0, 1, 2]).difference(&queues(locked)).cloned().collect();
-        assert_eq!(outcome, Some(Outcome { asked, locked: queues(locked), refused }));
-        assert!(votes.open.is_empty());
+        assert_eq!(outcome, Some(VoteOutcome { request, locked: queues(locked), refused }));
+        assert!(votes.pending.is_empty());
     }
 
     #[test]

@@ -16,12 +16,12 @@ pub type LockedQueue = crate::protocol::body::MessageQueue;
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lock {
     client: String,
-    renewed: Moment,
+    renewed_at: Moment,
 }
 
 impl Lock {
-    fn expired(&self, now: Moment) -> bool {
-        now.since(self.renewed) > LEASE_MILLIS
+    fn is_expired(&self, now: Moment) -> bool {
+        now.since(self.renewed_at) > LEASE_MILLIS
     }
 }
 
@@ -43,9 +43,9 @@ impl Locks {
         let held = self.groups.entry(group.to_owned()).or_default();
         let mut granted = BTreeSet::new();
         for queue in queues {
-            let free = held.get(queue).is_none_or(|lock| lock.client == client || lock.expired(now));
+            let free = held.get(queue).is_none_or(|lock| lock.client == client || lock.is_expired(now));
             if free {
-                held.insert(queue.clone(), Lock { client: client.to_owned(), renewed: now });
+                held.insert(queue.clone(), Lock { client: client.to_owned(), renewed_at: now });
                 granted.insert(queue.clone());
             }
         }
@@ -67,8 +67,8 @@ impl Locks {
 
     /// Whether some queue of the group is locked, that is, the group consumes in order.
     #[must_use]
-    pub fn any_live(&self, now: Moment, group: &str) -> bool {
-        self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.expired(now)))
+    pub fn has_active_lock(&self, now: Moment, group: &str) -> bool {
+        self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.is_expired(now)))
     }
 
     /// Forgets all of them: another broker gives locks now.
@@ -79,7 +79,7 @@ impl Locks {
     /// Forgets expired locks, so that groups that are gone leave nothing behind.
     pub fn expire(&mut self, now: Moment) {
         self.groups.retain(|_, held| {
-            held.retain(|_, lock| !lock.expired(now));
+            held.retain(|_, lock| !lock.is_expired(now));
             !held.is_empty()
         });
     }
@@ -126,13 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_holder_unlocks_and_expiry_forgets() {
+    fn only_the_holder_unlocks_and_expired_locks_are_removed() {
         let mut locks = Locks::default();
         locks.lock(Moment(0), "g", "a", &BTreeSet::from([queue(0)]));
         locks.unlock("g", "b", &BTreeSet::from([queue(0)]));
-        assert!(locks.any_live(Moment(1), "g"));
+        assert!(locks.has_active_lock(Moment(1), "g"));
         locks.unlock("g", "a", &BTreeSet::from([queue(0)]));
-        assert!(!locks.any_live(Moment(1), "g"));
+        assert!(!locks.has_active_lock(Moment(1), "g"));
         locks.lock(Moment(0), "g", "a", &BTreeSet::from([queue(0)]));
         locks.expire(Moment(60_001));
         assert!(locks.groups.is_empty());

@@ -11,7 +11,7 @@ pub mod registry;
 #[cfg(test)]
 mod tests;
 
-use lock_quorum::Votes;
+use lock_quorum::LockVotes;
 use locks::Locks;
 use registry::{Consumers, Producers};
 
@@ -27,5 +27,5 @@ pub struct Clients {
     /// Queues of ordered consumers.
     pub locks: Locks,
     /// Locks that other brokers of the group are asked for.
-    pub votes: Votes<RequestId>,
+    pub votes: LockVotes<RequestId>,
 }

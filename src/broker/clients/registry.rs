@@ -30,7 +30,7 @@ pub struct Member {
     /// Where it connects from.
     pub remote: SocketAddr,
     /// Its last heartbeat.
-    pub heard: Now,
+    pub last_heartbeat: Now,
 }
 
 /// Members by connection.
@@ -78,21 +78,21 @@ impl Producers {
     }
 
     /// A connection is gone.
-    pub fn closed(&mut self, connection: ConnectionId) {
+    pub fn on_connection_closed(&mut self, connection: ConnectionId) {
         self.retain(|_, id, _| *id != connection);
     }
 
     /// Forgets who was not heard of; returns their connections.
     pub fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
-        let mut gone = Vec::new();
+        let mut expired = Vec::new();
         self.retain(|_, id, member| {
-            let live = now.since(member.heard.steady) <= EXPIRY_MILLIS;
+            let live = now.since(member.last_heartbeat.steady) <= EXPIRY_MILLIS;
             if !live {
-                gone.push(*id);
+                expired.push(*id);
             }
             live
         });
-        gone
+        expired
     }
 
     /// The members of a group.
@@ -140,7 +140,7 @@ pub struct ConsumerGroup {
 
 impl ConsumerGroup {
     /// Whether its members are told when it changes: those of a broadcasting group, and clients of a Proxy, need not know of each other.
-    fn shares(&self) -> bool {
+    fn needs_change_notifications(&self) -> bool {
         self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
     }
 }
@@ -150,19 +150,19 @@ impl ConsumerGroup {
 pub struct Consumers {
     groups: BTreeMap<Arc<str>, ConsumerGroup>,
     /// Groups whose last member has left, as they were: what they subscribe to waits for them.
-    left: BTreeMap<Arc<str>, ConsumerGroup>,
+    offline: BTreeMap<Arc<str>, ConsumerGroup>,
 }
 
 /// The members that have to be told that a group changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangedGroups {
     /// Group and connections, in order.
-    pub notify: Vec<(Arc<str>, Vec<ConnectionId>)>,
+    pub to_notify: Vec<(Arc<str>, Vec<ConnectionId>)>,
 }
 
 /// What a heartbeat says of one group.
 #[derive(Clone, Debug)]
-pub struct GroupBeat<'a> {
+pub struct GroupHeartbeat<'a> {
     /// The group's part of the heartbeat.
     pub data: &'a ConsumerData,
     /// The heartbeat's fingerprint, 0 for version 1.
@@ -176,54 +176,54 @@ impl Consumers {
     pub fn register(
         &mut self,
         group: &Arc<str>,
-        beat: &GroupBeat<'_>,
+        heartbeat: &GroupHeartbeat<'_>,
         connection: ConnectionId,
         member: Member,
-    ) -> (Changed, bool) {
+    ) -> (ChangedGroups, bool) {
         if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
-            return (Changed::default(), false);
+            return (ChangedGroups::default(), false);
         }
-        self.left.remove(group);
-        let data = beat.data;
+        self.offline.remove(group);
+        let data = heartbeat.data;
         let known = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
             consume_type: data.consume_type,
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             subscriptions: BTreeMap::new(),
             members: Members::new(),
-            fingerprint: beat.fingerprint,
+            fingerprint: heartbeat.fingerprint,
         });
         known.consume_type = data.consume_type;
         known.message_model = data.message_model;
         known.consume_from_where = data.consume_from_where;
-        let outdated = std::mem::replace(&mut known.fingerprint, beat.fingerprint) != beat.fingerprint;
+        let outdated = std::mem::replace(&mut known.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
         let joined = known.members.insert(connection, member).is_none();
-        let resubscribed = !beat.without_subscriptions && subscribe(known, &data.subscription_data_set);
-        let changed = if joined || resubscribed { self.changed([group]) } else { Changed::default() };
+        let resubscribed = !heartbeat.without_subscriptions && update_subscriptions(known, &data.subscription_data_set);
+        let changed = if joined || resubscribed { self.members_to_notify([group]) } else { ChangedGroups::default() };
         (changed, outdated)
     }
 
     /// A consumer leaves.
-    pub fn unregister(&mut self, group: &str, connection: ConnectionId) -> Changed {
-        self.leave(|name, id, _| &**name == group && id == connection)
+    pub fn unregister(&mut self, group: &str, connection: ConnectionId) -> ChangedGroups {
+        self.remove_members(|name, id, _| &**name == group && id == connection)
     }
 
     /// A connection is gone.
-    pub fn closed(&mut self, connection: ConnectionId) -> Changed {
-        self.leave(|_, id, _| id == connection)
+    pub fn on_connection_closed(&mut self, connection: ConnectionId) -> ChangedGroups {
+        self.remove_members(|_, id, _| id == connection)
     }
 
     /// Forgets who was not heard of; also returns their connections.
-    pub fn expire(&mut self, now: Moment) -> (Changed, Vec<ConnectionId>) {
-        let mut gone = Vec::new();
-        let changed = self.leave(|_, id, member| {
-            let late = now.since(member.heard.steady) > EXPIRY_MILLIS;
-            if late {
-                gone.push(id);
+    pub fn expire(&mut self, now: Moment) -> (ChangedGroups, Vec<ConnectionId>) {
+        let mut expired = Vec::new();
+        let changed = self.remove_members(|_, id, member| {
+            let is_expired = now.since(member.last_heartbeat.steady) > EXPIRY_MILLIS;
+            if is_expired {
+                expired.push(id);
             }
-            late
+            is_expired
         });
-        (changed, gone)
+        (changed, expired)
     }
 
     /// A group.
@@ -240,24 +240,24 @@ impl Consumers {
     /// A group as it is, or was when its last member left.
     #[must_use]
     pub fn last_known(&self, group: &str) -> Option<&ConsumerGroup> {
-        self.groups.get(group).or_else(|| self.left.get(group))
+        self.groups.get(group).or_else(|| self.offline.get(group))
     }
 
     /// The groups behind `name`, in order: those with members and those that had some.
     pub fn last_known_after(&self, name: Option<&Arc<str>>) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         let later = (name.map_or(Unbounded, Excluded), Unbounded);
-        let (mut here, mut left) = (self.groups.range::<Arc<str>, _>(later), self.left.range::<Arc<str>, _>(later));
-        let (mut next_here, mut next_left) = (here.next(), left.next());
-        std::iter::from_fn(move || match (next_here, next_left) {
-            (Some((name, _)), Some((other, _))) if name > other => std::mem::replace(&mut next_left, left.next()),
-            (None, _) => std::mem::replace(&mut next_left, left.next()),
-            _ => std::mem::replace(&mut next_here, here.next()),
+        let (mut online, mut offline) = (self.groups.range::<Arc<str>, _>(later), self.offline.range::<Arc<str>, _>(later));
+        let (mut next_online, mut next_offline) = (online.next(), offline.next());
+        std::iter::from_fn(move || match (next_online, next_offline) {
+            (Some((name, _)), Some((other, _))) if name > other => std::mem::replace(&mut next_offline, offline.next()),
+            (None, _) => std::mem::replace(&mut next_offline, offline.next()),
+            _ => std::mem::replace(&mut next_online, online.next()),
         })
     }
 
     /// A group was deleted; one that is used again comes with its next heartbeat.
-    pub fn forget(&mut self, group: &str) {
-        self.left.remove(group);
+    pub fn remove_offline_group(&mut self, group: &str) {
+        self.offline.remove(group);
     }
 
     /// The groups that subscribe to a topic now.
@@ -265,12 +265,12 @@ impl Consumers {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
 
-    fn leave(&mut self, mut goes: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool) -> Changed {
+    fn remove_members(&mut self, mut should_remove: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool) -> ChangedGroups {
         let mut shrunk = Vec::new();
-        let room = GROUPS_MAX.saturating_sub(self.left.len());
+        let free_slots = GROUPS_MAX.saturating_sub(self.offline.len());
         let emptied = self.groups.extract_if(.., |name, group| {
             let before = group.members.len();
-            group.members.retain(|id, member| !goes(name, *id, member));
+            group.members.retain(|id, member| !should_remove(name, *id, member));
             if group.members.len() != before {
                 shrunk.push(Arc::clone(name));
             }
@@ -278,29 +278,29 @@ impl Consumers {
         });
         // `extract_if` is lazy, and every group has to be visited even when `left` is full.
         let emptied: Vec<_> = emptied.collect();
-        self.left.extend(emptied.into_iter().take(room));
-        self.changed(&shrunk)
+        self.offline.extend(emptied.into_iter().take(free_slots));
+        self.members_to_notify(&shrunk)
     }
 
-    fn changed<'a>(&self, groups: impl IntoIterator<Item = &'a Arc<str>>) -> Changed {
+    fn members_to_notify<'a>(&self, groups: impl IntoIterator<Item = &'a Arc<str>>) -> ChangedGroups {
         let mut notify = Vec::new();
         for name in groups {
             if let Some(group) = self.groups.get(name)
-                && group.shares()
+                && group.needs_change_notifications()
             {
                 notify.push((Arc::clone(name), group.members.keys().copied().collect()));
             }
         }
-        Changed { notify }
+        ChangedGroups { to_notify: notify }
     }
 }
 
 /// Takes over subscriptions; `true` when a topic came or went (`ConsumerGroupInfo.updateSubscription`).
-fn subscribe(group: &mut ConsumerGroup, wanted: &[SubscriptionData]) -> bool {
+fn update_subscriptions(group: &mut ConsumerGroup, subscriptions: &[SubscriptionData]) -> bool {
     let before = group.subscriptions.len();
-    group.subscriptions.retain(|topic, _| wanted.iter().any(|data| data.topic == *topic));
+    group.subscriptions.retain(|topic, _| subscriptions.iter().any(|data| data.topic == *topic));
     let mut changed = group.subscriptions.len() != before;
-    for data in wanted {
+    for data in subscriptions {
         match group.subscriptions.get(&data.topic) {
             Some(old) if old.sub_version >= data.sub_version => {}
             old => {
@@ -316,13 +316,13 @@ fn subscribe(group: &mut ConsumerGroup, wanted: &[SubscriptionData]) -> bool {
 mod tests {
     use super::*;
 
-    fn member(heard: i64) -> Member {
+    fn member(last_heartbeat: i64) -> Member {
         Member {
             client_id: "c".into(),
             language: 0,
             version: 0,
             remote: SocketAddr::from(([127, 0, 0, 1], 1)),
-            heard: Now::default().plus(heard),
+            last_heartbeat: Now::default().plus(last_heartbeat),
         }
     }
 
@@ -340,32 +340,32 @@ mod tests {
         }
     }
 
-    fn beat(consumers: &mut Consumers, connection: u64, now: i64, data: &ConsumerData) -> Vec<u64> {
-        let beat = GroupBeat { data, fingerprint: 0, without_subscriptions: false };
-        notified(consumers.register(&"g".into(), &beat, ConnectionId(connection), member(now)).0)
+    fn heartbeat(consumers: &mut Consumers, connection: u64, now: i64, data: &ConsumerData) -> Vec<u64> {
+        let heartbeat = GroupHeartbeat { data, fingerprint: 0, without_subscriptions: false };
+        notified(consumers.register(&"g".into(), &heartbeat, ConnectionId(connection), member(now)).0)
     }
 
-    fn notified(changed: Changed) -> Vec<u64> {
-        changed.notify.into_iter().flat_map(|(_, connections)| connections).map(|id| id.0).collect()
+    fn notified(changed: ChangedGroups) -> Vec<u64> {
+        changed.to_notify.into_iter().flat_map(|(_, connections)| connections).map(|id| id.0).collect()
     }
 
     #[test]
-    fn members_hear_of_joins_changes_and_leaves() {
+    fn members_are_notified_of_joins_changes_and_leaves() {
         let mut consumers = Consumers::default();
         let one = data(MessageModel::Clustering, &[("t", 1)]);
         let two = data(MessageModel::Clustering, &[("t", 1), ("u", 1)]);
-        assert_eq!(beat(&mut consumers, 1, 0, &one), [1]);
-        assert_eq!(beat(&mut consumers, 1, 1, &one), [] as [u64; 0]);
-        assert_eq!(beat(&mut consumers, 2, 1, &one), [1, 2]);
-        assert_eq!(beat(&mut consumers, 2, 2, &two), [1, 2]);
+        assert_eq!(heartbeat(&mut consumers, 1, 0, &one), [1]);
+        assert_eq!(heartbeat(&mut consumers, 1, 1, &one), [] as [u64; 0]);
+        assert_eq!(heartbeat(&mut consumers, 2, 1, &one), [1, 2]);
+        assert_eq!(heartbeat(&mut consumers, 2, 2, &two), [1, 2]);
         assert_eq!(consumers.groups_of("u").count(), 1);
         assert_eq!(notified(consumers.unregister("g", ConnectionId(1))), [2]);
-        assert_eq!(notified(consumers.closed(ConnectionId(2))), [] as [u64; 0]);
+        assert_eq!(notified(consumers.on_connection_closed(ConnectionId(2))), [] as [u64; 0]);
         assert!(consumers.get("g").is_none());
     }
 
     #[test]
-    fn a_producer_is_found_by_its_client_id_while_one_of_its_groups_is_there() {
+    fn a_producer_is_found_by_client_id_while_registered_in_any_group() {
         let mut producers = Producers::default();
         let named = |client_id: &str| Member { client_id: client_id.into(), ..member(0) };
         for (group, connection, client) in [("g", 1, "a"), ("h", 1, "a"), ("g", 2, "ab"), ("g", 3, "a"), ("g", 3, "a")]
@@ -374,7 +374,7 @@ mod tests {
         }
         let found = |producers: &Producers, client: &str| producers.connection_of(client).map(|id| id.0);
         assert_eq!(["a", "ab", "b", ""].map(|client| found(&producers, client)), [Some(3), Some(2), None, None]);
-        producers.closed(ConnectionId(3));
+        producers.on_connection_closed(ConnectionId(3));
         producers.unregister("g", ConnectionId(1));
         assert_eq!(found(&producers, "a"), Some(1));
         producers.register("h", ConnectionId(1), named("c"));
@@ -384,35 +384,35 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_a_proxy_are_not_told() {
+    fn proxy_clients_are_not_notified() {
         let data =
             ConsumerData { consume_type: ConsumeType::ConsumePop, ..data(MessageModel::Clustering, &[("t", 1)]) };
-        assert_eq!(beat(&mut Consumers::default(), 1, 0, &data), [] as [u64; 0]);
+        assert_eq!(heartbeat(&mut Consumers::default(), 1, 0, &data), [] as [u64; 0]);
     }
 
     #[test]
-    fn broadcasting_members_are_not_told() {
+    fn broadcasting_members_are_not_notified() {
         let mut consumers = Consumers::default();
         let data = data(MessageModel::Broadcasting, &[("t", 1)]);
-        assert_eq!(beat(&mut consumers, 1, 0, &data), [] as [u64; 0]);
-        assert_eq!(beat(&mut consumers, 2, 0, &data), [] as [u64; 0]);
+        assert_eq!(heartbeat(&mut consumers, 1, 0, &data), [] as [u64; 0]);
+        assert_eq!(heartbeat(&mut consumers, 2, 0, &data), [] as [u64; 0]);
     }
 
     #[test]
-    fn silence_ends_a_membership() {
+    fn a_member_without_heartbeats_expires() {
         let mut consumers = Consumers::default();
         let data = data(MessageModel::Clustering, &[("t", 1)]);
-        beat(&mut consumers, 1, 0, &data);
-        beat(&mut consumers, 2, 1, &data);
-        let (changed, gone) = consumers.expire(Moment(EXPIRY_MILLIS + 1));
-        assert_eq!((notified(changed), gone), (vec![2], vec![ConnectionId(1)]));
+        heartbeat(&mut consumers, 1, 0, &data);
+        heartbeat(&mut consumers, 2, 1, &data);
+        let (changed, expired) = consumers.expire(Moment(EXPIRY_MILLIS + 1));
+        assert_eq!((notified(changed), expired), (vec![2], vec![ConnectionId(1)]));
     }
 
     #[test]
     fn an_older_subscription_does_not_replace_a_newer() {
         let mut consumers = Consumers::default();
-        beat(&mut consumers, 1, 0, &data(MessageModel::Clustering, &[("t", 5)]));
-        beat(&mut consumers, 2, 0, &data(MessageModel::Clustering, &[("t", 4)]));
+        heartbeat(&mut consumers, 1, 0, &data(MessageModel::Clustering, &[("t", 5)]));
+        heartbeat(&mut consumers, 2, 0, &data(MessageModel::Clustering, &[("t", 4)]));
         assert_eq!(consumers.get("g").unwrap().subscriptions["t"].sub_version, 5);
     }
 }

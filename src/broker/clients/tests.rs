@@ -8,25 +8,25 @@ use crate::remoting::ConnectionId;
 
 /// Connections that were told of a change of group `g` since the last call.
 fn notified(bench: &mut Bench) -> Vec<u64> {
-    let told = |action: Action| match action {
-        Action::Push { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
+    let notified_connection = |action: Action| match action {
+        Action::NotifyClient { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
             assert_eq!((command.ext.get("consumerGroup"), command.is_oneway()), (Some("g"), true));
             Some(to.0)
         }
         _ => None,
     };
-    bench.outside.drain(..).filter_map(told).collect()
+    bench.outside.drain(..).filter_map(notified_connection).collect()
 }
 
 #[test]
-fn members_are_told_of_each_other() {
+fn members_are_notified_of_group_changes() {
     let mut bench = Bench::new();
     bench.create_topic("t");
-    let answer = bench.beat(1, "g", &["t"]);
-    assert_eq!(answer.ext.get("IS_SUPPORT_HEART_BEAT_V2"), Some("true"));
+    let response = bench.beat(1, "g", &["t"]);
+    assert_eq!(response.ext.get("IS_SUPPORT_HEART_BEAT_V2"), Some("true"));
     assert!(
-        bench.machine.core.catalogue.topics.get("%RETRY%g").is_some()
-            && bench.machine.core.catalogue.groups.get("g").is_some()
+        bench.machine.core.metadata.topics.get("%RETRY%g").is_some()
+            && bench.machine.core.metadata.groups.get("g").is_some()
     );
     assert_eq!(notified(&mut bench), [1]);
     bench.beat(1, "g", &["t"]);
@@ -35,7 +35,7 @@ fn members_are_told_of_each_other() {
     assert_eq!(notified(&mut bench), [1, 2]);
     let ids = bench.ask(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
     assert_eq!(ids.body.to_bytes(), r#"{"consumerIdList":["client-1","client-2"]}"#.as_bytes());
-    bench.event(Event::Closed(ConnectionId(2)));
+    bench.event(Event::ConnectionClosed(ConnectionId(2)));
     assert_eq!(notified(&mut bench), [1]);
     let id = bench.send(command(
         UNREGISTER_CLIENT,
@@ -48,7 +48,7 @@ fn members_are_told_of_each_other() {
 }
 
 #[test]
-fn silent_clients_are_forgotten() {
+fn clients_without_heartbeats_are_disconnected() {
     let mut bench = Bench::new();
     bench.beat(1, "g", &["t"]);
     bench.pass(110_000);
@@ -68,8 +68,8 @@ fn locks_are_granted_once() {
         let body = format!(
             r#"{{"clientId":"{client}","consumerGroup":"g","mqSet":[{{"brokerName":"b","queueId":0,"topic":"t"}}]}}"#
         );
-        let answer = bench.ask(code, &[], &body);
-        assert_eq!((answer.code, answer.body.to_bytes().as_ref()), (0, expected.as_bytes()), "{client}");
+        let response = bench.ask(code, &[], &body);
+        assert_eq!((response.code, response.body.to_bytes().as_ref()), (0, expected.as_bytes()), "{client}");
     };
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     check("a", LOCK_BATCH_MQ, granted);
@@ -82,10 +82,10 @@ fn locks_are_granted_once() {
 }
 
 #[test]
-fn a_consumer_hears_at_its_start_whether_it_may_filter() {
+fn check_client_config_validates_the_filter_expression() {
     let check = |lines: &str, kind: &str, expression: &str, expected: (i32, &str)| {
-        let wanted = format!(r#"{{"topic":"t","expressionType":"{kind}","subString":"{expression}"}}"#);
-        let body = format!(r#"{{"clientId":"a","group":"g","subscriptionData":{wanted}}}"#);
+        let subscription = format!(r#"{{"topic":"t","expressionType":"{kind}","subString":"{expression}"}}"#);
+        let body = format!(r#"{{"clientId":"a","group":"g","subscriptionData":{subscription}}}"#);
         let (code, remark, _) = shown(&Bench::with(lines).ask(CHECK_CLIENT_CONFIG, &[], &body));
         assert!(code == expected.0 && remark.contains(expected.1), "{lines} {kind} {expression}: {code} {remark}");
     };

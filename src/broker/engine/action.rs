@@ -10,22 +10,22 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerIdentity, PhysicalOffset, QueueOffset};
 use crate::protocol::raft::{MemberId, Message, Term};
 use crate::raft::HardState;
-use crate::remoting::{ConnectionId, Unbuilt};
+use crate::remoting::{ConnectionId, LazyResponse};
 use crate::store::{Append, NewMessage};
 
 use super::scan::Scan;
 use crate::broker::admin::handler::query_message::Query;
 use crate::broker::error::Error;
-use crate::broker::ha::acting_master::pre_online::Question;
+use crate::broker::ha::acting_master::pre_online::PreOnlineQuery;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Presence;
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::offsets::OffsetTable;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::responses::waiters::Goal;
-use crate::broker::send::handler::fast_path::Accepted;
-use crate::broker::send::handler::reply::Reply;
+use crate::broker::responses::waiters::Durability;
+use crate::broker::send::handler::fast_path::AcceptedSend;
+use crate::broker::send::handler::reply::PendingReply;
 
 pub use super::request::RequestId;
 pub use crate::broker::metadata::persistence::ConfigFile;
@@ -48,24 +48,24 @@ pub enum Action {
         /// The size of the body.
         bytes: usize,
     },
-    /// Append messages; all appends of a batch become one write. Comes back through `Core::appended`.
+    /// Append messages; all appends of a batch become one write. Comes back through `Core::on_appended`.
     Append {
         /// The messages, one or a client's batch.
         messages: Append,
         /// What to do with the result.
         then: AfterAppend,
     },
-    /// The same for a plain send; comes back through `Core::plain_appended`.
-    AppendPlain(Accepted),
+    /// The same for a plain send; comes back through `Core::on_plain_appended`.
+    AppendFastPath(AcceptedSend),
     /// Answer a send with what is still to be built.
-    Acknowledge {
+    RespondLazily {
         /// Who waits.
         to: RequestId,
         /// What the answer is made of.
-        answer: Box<dyn Unbuilt>,
+        lazy_response: Box<dyn LazyResponse>,
     },
     /// Read a queue for a pull. Found messages are answered by the reader; anything else comes back as
-    /// `Event::NothingPulled`.
+    /// `Event::PullEmpty`.
     Pull {
         /// The pull with all that its answer needs.
         pull: Box<Pull>,
@@ -78,11 +78,11 @@ pub enum Action {
         query: Box<Query>,
     },
     /// Ask a NameServer for the queues of a topic, and answer with a client's share of them.
-    Assign {
+    QueryAssignment {
         /// Who waits.
         to: RequestId,
         /// Its share.
-        share: crate::broker::pop::handler::assignment::Share,
+        assignment: crate::broker::pop::handler::assignment::ClientAssignment,
     },
     /// Read one record; comes back as `Event::RecordRead`.
     ReadRecord {
@@ -106,14 +106,14 @@ pub enum Action {
         search: Box<OffsetSearch>,
     },
     /// Send a request that expects no answer to a client.
-    Push {
+    NotifyClient {
         /// The client's connection.
         to: ConnectionId,
         /// The request.
         command: Command,
     },
     /// Send a request to a client and relay its answer.
-    Call {
+    CallClient {
         /// The client's connection.
         to: ConnectionId,
         /// The request.
@@ -128,10 +128,10 @@ pub enum Action {
         /// The request.
         command: Command,
         /// The reply.
-        reply: Box<Reply>,
+        reply: Box<PendingReply>,
     },
     /// Ask several clients how far they have come, and answer with what `requests::forward::progress_of` makes of it.
-    CallAll {
+    CallClients {
         /// Client ids and their connections; at least one.
         clients: Vec<(Arc<str>, ConnectionId)>,
         /// The request, the same for all.
@@ -157,12 +157,12 @@ pub enum Action {
         content: String,
     },
     /// Write what a member of a DLedger group must not forget; comes back as `raft::Event::Saved` or `SaveFailed`.
-    SaveState {
+    SaveRaftState {
         /// All of it.
-        hard: HardState,
+        hard_state: HardState,
     },
     /// Say something to another member of the DLedger group; it may be lost.
-    Post {
+    SendRaftMessage {
         /// To whom.
         to: MemberId,
         /// What.
@@ -175,7 +175,7 @@ pub enum Action {
         /// Its leader.
         leader: Option<MemberId>,
         /// Where the leader takes requests, once it has said so.
-        requests: Option<SocketAddr>,
+        request_address: Option<SocketAddr>,
     },
     /// The log follows the master that a Controller has elected, or nobody; links of other epochs are dropped.
     FollowMaster {
@@ -194,9 +194,9 @@ pub enum Action {
         content: Option<String>,
     },
     /// The log is synced now, whatever the flush mode.
-    SyncLog,
+    FlushLog,
     /// The log takes a leader's bytes from now on, instead of messages.
-    FollowLog,
+    BecomeFollower,
     /// The DLedger group has committed everything below.
     Commit {
         /// The end.
@@ -213,14 +213,14 @@ pub enum Action {
         topic: Arc<str>,
     },
     /// Files of the store that are due go now.
-    Clean(Cleaning),
+    Clean(CleanupTarget),
     /// The topics changed: tell the NameServers.
-    Announce,
+    RegisterTopics,
     /// The broker takes part in its group, or waits for something else before it does.
-    Present(Presence),
+    SetPresence(Presence),
     /// A slave's master is here.
-    Follow(Upstream),
-    /// Ask another broker of the group; comes back as `Event::Called`.
+    SetUpstream(Upstream),
+    /// Ask another broker of the group; comes back as `Event::CallCompleted`.
     CallMember {
         /// `ip:port`.
         address: String,
@@ -231,20 +231,20 @@ pub enum Action {
         /// What it is for.
         then: AfterCall,
     },
-    /// Ask the broker whose log is copied; comes back as `Event::Called`.
-    AskSource {
+    /// Ask the broker whose log is copied; comes back as `Event::CallCompleted`.
+    CallUpstream {
         /// The request.
         command: Command,
         /// What it is for.
         then: AfterCall,
     },
     /// The store is to know where queues end whose messages its copy of the log will not have.
-    LearnEnds {
+    AdoptQueueEnds {
         /// Where.
-        told: QueueEnds,
+        ends: QueueEnds,
     },
     /// The store is to forget those ends: they are of another log.
-    ForgetEnds,
+    ClearQueueEnds,
     /// Have another master store a message that this slave may not; comes back as `Event::Escaped`.
     Escape {
         /// The message.
@@ -278,7 +278,7 @@ pub enum Action {
 
 /// What an operator has cleaned up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cleaning {
+pub enum CleanupTarget {
     /// Expired files of the log, whatever the hour.
     Log,
     /// Files of queues and index that point to deleted files of the log.
@@ -303,19 +303,19 @@ impl AfterAppend {
 #[derive(Debug)]
 pub enum AfterAppend {
     /// A producer waits.
-    Send(Box<crate::broker::send::handler::Sent>),
+    Send(Box<crate::broker::send::handler::PendingSend>),
     /// A record of the journal of lite topics; nobody waits for it.
     LiteJournal,
     /// A transaction ends, or its half message is copied.
-    Transaction(Box<crate::broker::transactions::Written>),
+    Transaction(Box<crate::broker::transactions::TransactionWrite>),
     /// A consumer has answered a message.
     Reply {
         /// The reply.
-        reply: Box<Reply>,
+        reply: Box<PendingReply>,
         /// Whether the asker has it.
-        taken: Result<(), Error>,
+        push_result: Result<(), Error>,
         /// What the answer waits for.
-        goal: Goal,
+        durability: Durability,
     },
     /// A consumer gave a message back.
     SendBack {
@@ -326,9 +326,9 @@ pub enum AfterAppend {
         /// The topic the message first had.
         topic: Arc<str>,
         /// Whether it went to the dead letter queue.
-        dead: bool,
+        is_dead_letter: bool,
         /// What the answer waits for.
-        goal: Goal,
+        durability: Durability,
     },
     /// A delayed message came due.
     Delayed {
@@ -356,24 +356,24 @@ pub enum AfterAppend {
         /// The request.
         recall: Box<crate::broker::scheduled::timer::handler::recall::Recall>,
         /// What the answer waits for.
-        goal: Goal,
+        durability: Durability,
     },
     /// A change of the topics or groups of a DLedger group.
-    Table {
+    MetadataChange {
         /// Which of this member's changes.
-        number: u64,
+        sequence: u64,
         /// Who waits for it to be committed.
-        answers: Vec<(RequestId, Command)>,
+        responses: Vec<(RequestId, Command)>,
     },
     /// A checkpoint, an ack, or the copy of a popped message.
-    Pop(crate::broker::pop::Written),
+    Pop(crate::broker::pop::PopAppendTag),
     /// Consumer offsets of a DLedger group.
     Offsets {
         /// Which.
         table: OffsetTable,
     },
     /// The first record of a term in a DLedger group.
-    Marker {
+    TermMarker {
         /// The term.
         term: Term,
     },
@@ -383,9 +383,9 @@ pub enum AfterAppend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AfterCall {
     /// This broker joins its group.
-    Joining {
+    PreOnline {
         /// The question.
-        question: Question,
+        request: PreOnlineQuery,
     },
     /// A client locks queues on more than half of the group.
     Lock {
@@ -395,18 +395,18 @@ pub enum AfterCall {
     /// This broker is to know where queues end.
     QueueEnds,
     /// This broker is under a Controller.
-    Controlled(controller_mode::Question),
+    ControllerMode(controller_mode::ReplicaCall),
     /// This slave is to know which timers its master has delivered.
-    Timers,
+    TimerProgress,
     /// Whatever comes of it.
-    Nothing,
+    Ignore,
 }
 
 /// What a message was given to another master for.
 #[derive(Debug)]
 pub enum AfterEscape {
     /// An open transaction is handed over.
-    Half {
+    HalfMessage {
         /// In which of the times that this slave has acted.
         generation: u64,
         /// The place of its half message.
@@ -430,7 +430,7 @@ pub enum AfterEscape {
         /// The topic the message first had.
         topic: Arc<str>,
         /// Whether it goes to the dead letter queue.
-        dead: bool,
+        is_dead_letter: bool,
     },
 }
 
@@ -452,7 +452,7 @@ pub enum AfterRecord {
 
 /// What the rest of the container learns of a broker's topics and settings.
 #[derive(Clone, Debug)]
-pub struct Announcement {
+pub struct RegistrationInfo {
     /// Who announces; of a member of a DLedger group the id of its present role.
     pub identity: BrokerIdentity,
     /// What it is now.

@@ -2,30 +2,30 @@
 
 /// Counts the changes of a table; the count starts anew with the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct ChangeCounter {
     count: u64,
     saved: u64,
 }
 
-impl Changes {
+impl ChangeCounter {
     /// The table has changed.
-    pub fn mark(&mut self) {
+    pub fn record_change(&mut self) {
         self.count += 1;
     }
 
     /// The table has changed, or has not.
-    pub fn mark_if(&mut self, changed: bool) {
+    pub fn record_change_if(&mut self, changed: bool) {
         self.count += u64::from(changed);
     }
 
-    /// Whether something changed since the last [`Changes::saving`].
+    /// Whether something changed since the last [`ChangeCounter::begin_save`].
     #[must_use]
     pub fn is_dirty(self) -> bool {
         self.count != self.saved
     }
 
     /// The table is about to be written; later changes make it dirty again.
-    pub fn saving(&mut self) {
+    pub fn begin_save(&mut self) {
         self.saved = self.count;
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Must not know: who is connected, topics, delay levels, who leads, who waits for another answer.
 
-use crate::broker::filter::sql::Filters;
+use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::pull::long_poll::PendingPulls;
@@ -15,7 +15,7 @@ pub struct Consumption {
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,
     /// What consumers filter by.
-    pub filters: Filters,
+    pub filters: FilterCache,
     /// `messageRequestMode.json`.
-    pub modes: RequestModes,
+    pub request_modes: RequestModes,
 }

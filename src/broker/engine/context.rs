@@ -24,31 +24,31 @@ pub struct Turn {
     pub role: Role,
     /// When it began.
     pub started: Now,
-    own_properties: String,
+    broker_properties: String,
 }
 
 impl Turn {
     /// Of a broker that begins.
     #[must_use]
     pub fn new(config: Arc<Broker>, view: View, time: Now) -> Turn {
-        let (role, id) = first_role(&config);
+        let (role, id) = initial_role(&config);
         let identity = BrokerIdentity { id, ..config.identity.clone() };
-        Turn { time, view, identity, role, started: time, own_properties: own_properties(&config), config }
+        Turn { time, view, identity, role, started: time, broker_properties: broker_properties(&config), config }
     }
 
     /// Another configuration is in force.
     pub fn reconfigure(&mut self, config: Arc<Broker>) {
-        (self.own_properties, self.config) = (own_properties(&config), config);
+        (self.broker_properties, self.config) = (broker_properties(&config), config);
     }
 
     /// What the broker adds to the properties of every message.
     #[must_use]
-    pub fn own_properties(&self) -> &str {
-        &self.own_properties
+    pub fn broker_properties(&self) -> &str {
+        &self.broker_properties
     }
 
     /// It is something else from now on.
-    pub fn becomes(&mut self, role: Role, id: BrokerId) {
+    pub fn set_role(&mut self, role: Role, id: BrokerId) {
         (self.role, self.identity.id) = (role, id);
     }
 
@@ -79,7 +79,7 @@ impl Turn {
 
     /// Up to where the log is as safe as the flush mode promises.
     #[must_use]
-    pub fn durable(&self) -> PhysicalOffset {
+    pub fn durable_offset(&self) -> PhysicalOffset {
         if self.waits_for_flush() { self.view.flushed() } else { self.view.log_range().1 }
     }
 
@@ -90,7 +90,7 @@ impl Turn {
     }
 }
 
-fn own_properties(config: &Broker) -> String {
+fn broker_properties(config: &Broker) -> String {
     let mut text = String::new();
     properties::append(&mut text, key::MSG_REGION, &config.requests.region_id);
     properties::append(&mut text, key::TRACE_SWITCH, if config.requests.trace_on { "true" } else { "false" });
@@ -100,7 +100,7 @@ fn own_properties(config: &Broker) -> String {
 
 /// As what a broker begins: a member of a DLedger group as a follower.
 #[must_use]
-pub fn first_role(config: &Broker) -> (Role, BrokerId) {
+pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {
         None => (config.role, config.identity.id),
         Some(dledger) => (Role::Slave, follower_id(MemberId(dledger.me))),

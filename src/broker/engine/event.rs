@@ -7,19 +7,19 @@ use bytes::Bytes;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
-use crate::replication::Incoming;
-use crate::store::{Arrival, Read};
+use crate::replication::LinkEvent;
+use crate::store::{Arrival, ReadResult};
 
 use super::action::{AfterCall, AfterEscape, AfterRecord};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Members;
-use crate::broker::ha::replication::catch_up::Original;
+use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::ha::slave_sync::Fetched;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::send::handler::reply::Reply;
+use crate::broker::send::handler::reply::PendingReply;
 
 /// One thing that happened.
 #[derive(Debug)]
@@ -34,19 +34,19 @@ pub enum Event {
         command: Command,
     },
     /// A connection has ended.
-    Closed(ConnectionId),
+    ConnectionClosed(ConnectionId),
     /// A peer for which a scan was postponed has room again, or has gone.
-    Relieved(ConnectionId),
+    CongestionCleared(ConnectionId),
     /// A reader answered a pull with messages.
-    Pulled(Pulled),
+    PullCompleted(PullCompleted),
     /// The store was read for those who pop.
-    Pop(crate::broker::pop::Scanned),
+    Pop(crate::broker::pop::PopScanResult),
     /// A reader found nothing for a pull.
-    NothingPulled {
+    PullEmpty {
         /// The pull.
         pull: Box<Pull>,
         /// What the store said.
-        read: Read,
+        read: ReadResult,
     },
     /// A record was read, or is not there.
     RecordRead {
@@ -56,22 +56,22 @@ pub enum Event {
         record: Result<Option<Bytes>, String>,
     },
     /// Half messages were read, or what the log says of them.
-    TransactionsRead(Box<crate::broker::transactions::Found>),
+    TransactionsRead(Box<crate::broker::transactions::TransactionReadResult>),
     /// The index was asked about a timer that is to be recalled.
     RecallLookedUp {
         /// The request.
         recall: Box<crate::broker::scheduled::timer::handler::recall::Recall>,
         /// What the index knows.
-        fate: crate::broker::scheduled::timer::handler::recall::Fate,
+        status: crate::broker::scheduled::timer::handler::recall::TimerStatus,
     },
     /// Queues of lite topics were read.
-    LiteRead(Box<crate::broker::lite::Found>),
+    LiteRead(Box<crate::broker::lite::LiteReadResult>),
     /// The client that has asked has taken its reply, or not.
     ReplyPushed {
         /// The reply.
-        reply: Box<Reply>,
+        reply: Box<PendingReply>,
         /// The client's answer, or why there is none.
-        answer: Result<Command, String>,
+        response: Result<Command, String>,
     },
     /// Units of a delay level were read.
     DelayedRead {
@@ -80,7 +80,7 @@ pub enum Event {
         /// The first offset asked for.
         from: QueueOffset,
         /// The units from there on, or why they could not be read.
-        units: Result<Vec<DelayedUnit>, String>,
+        entries: Result<Vec<DelayedEntry>, String>,
     },
     /// Offsets of a time were found, or not.
     OffsetsFound {
@@ -92,9 +92,9 @@ pub enum Event {
     /// Everything below is on disk.
     Flushed(PhysicalOffset),
     /// Messages can be read that could not before.
-    Arrived(Vec<Arrival>),
+    MessagesArrived(Vec<Arrival>),
     /// Changes of the topics and groups of a DLedger group were dispatched: where each record starts, and the record.
-    Changed(Vec<(PhysicalOffset, Bytes)>),
+    MetadataChanged(Vec<(PhysicalOffset, Bytes)>),
     /// A configuration file was written, or not.
     Persisted {
         /// Which.
@@ -108,7 +108,7 @@ pub enum Event {
         result: Result<(), String>,
     },
     /// News of a link to another member of the group.
-    Replication(Incoming),
+    Replication(LinkEvent),
     /// The epoch file was written, or not.
     EpochsSaved {
         /// Why not.
@@ -134,17 +134,17 @@ pub enum Event {
         reason: String,
     },
     /// A table of this slave's master.
-    Fetched(Fetched),
+    MetadataFetched(Fetched),
     /// What this slave's master has, or that it is away.
-    Original(Original),
+    MasterStatus(UpstreamStatus),
     /// The NameServers have said who is in the group.
-    Members(Members),
+    MembersUpdated(Members),
     /// Another member of the group has answered, or not.
-    Called {
+    CallCompleted {
         /// What it was asked for.
         then: AfterCall,
         /// The answer, or why there is none.
-        answer: Result<Command, String>,
+        response: Result<Command, String>,
     },
     /// Another master has stored a message, or none has.
     Escaped {
@@ -159,7 +159,7 @@ pub enum Event {
 
 /// A pull that was answered with messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pulled {
+pub struct PullCompleted {
     /// The topic.
     pub topic: Arc<str>,
     /// The group.
@@ -176,7 +176,7 @@ pub struct Pulled {
 
 /// A message that waits in a delay level.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DelayedUnit {
+pub struct DelayedEntry {
     /// Its place in the level's queue.
     pub offset: QueueOffset,
     /// When it comes due, as the consume queue says.
@@ -184,9 +184,9 @@ pub struct DelayedUnit {
     /// The message; none when the log has it no more.
     pub record: Option<Bytes>,
     /// It has not expired, and is not there: another copy of the log may have it.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     /// Whether a timer on disk replaces it already; none if retention did not want its file when it was read.
-    pub is_copied: Option<bool>,
+    pub is_copied_forward: Option<bool>,
 }
 
 impl Event {

@@ -34,14 +34,14 @@ pub(in crate::broker) fn system_message(
 }
 
 /// Moves a message to the timer topic, whatever the time, and returns its slot.
-pub fn wait_until(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
+pub fn schedule_as_timer(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
     let slot = timer::slot_of(time, turn.config.timers.precision_millis);
-    put_in_slot(message, slot);
+    move_to_timer_slot(message, slot);
     slot
 }
 
 /// Moves a message to this slot of the timer topic.
-pub fn put_in_slot(message: &mut NewMessage, slot: Millis) {
+pub fn move_to_timer_slot(message: &mut NewMessage, slot: Millis) {
     let mut text = String::from_utf8_lossy(&message.properties).into_owned();
     properties::set(&mut text, key::TIMER_OUT_MS, itoa::Buffer::new().format(slot.0));
     properties::set(&mut text, key::REAL_TOPIC, &message.topic);

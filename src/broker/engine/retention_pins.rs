@@ -11,8 +11,8 @@ use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{Backlog, Priority};
 
 /// Where the open transactions and the waiting messages of delay levels begin. These offsets are known in every role,
-/// and move on once the copies that [`crate::store::View::expiring`] asks for are safe.
-pub(super) fn backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
+/// and move on once the copies that [`crate::store::View::expiring_before`] asks for are safe.
+pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
         half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
         // They are copied forward as timers.
@@ -23,10 +23,10 @@ pub(super) fn backlog(consumption: &Consumption, schedule: &Schedule, turn: &Tur
 impl Leadership {
     /// How far saved offsets may rely on the log: it is on disk, committed by its group, and at every slave that is linked, which gets
     /// offsets sooner than bytes. A slave that is away holds nothing up, or it would pin the log.
-    pub(crate) fn safe_end(&self, turn: &Turn) -> PhysicalOffset {
-        let own = turn.view.flushed().min(turn.view.dispatched());
-        let slowest = self.log.progress.replicas().pop().filter(|_| self.in_group().is_none());
-        slowest.map_or(own, |held| held.min(own))
+    pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
+        let local = turn.view.flushed().min(turn.view.dispatched());
+        let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
+        slowest.map_or(local, |replicated| replicated.min(local))
     }
 }
 
@@ -34,15 +34,15 @@ impl AfterAppend {
     /// How full the disk may be for the append.
     pub(crate) fn priority(&self) -> Priority {
         match self {
-            // `Core::timers_due` has checked the space for the whole batch.
+            // `Core::on_timers_due` has checked the space for the whole batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
             AfterAppend::Pop(written) if written.is_essential() => Priority::Essential,
-            AfterAppend::Transaction(written) if written.copies_forward() => Priority::Essential,
+            AfterAppend::Transaction(written) if written.is_copy_forward() => Priority::Essential,
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
             AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::Pending,
             // A leader has to stay able to commit while it finishes pending work.
-            AfterAppend::Marker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
+            AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
             _ => Priority::Send,
         }
     }

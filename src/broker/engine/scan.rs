@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 
 use crate::remoting::ConnectionId;
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
 use super::event::Event;
 
@@ -17,7 +17,7 @@ pub trait Scan: Debug + Send + Sync {
     ///
     /// # Errors
     /// [`ReadError`].
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError>;
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError>;
 
     /// Whether the read evaluates SQL92 expressions, so that many like it may follow without a pause.
     fn is_filtering(&self) -> bool {
@@ -25,7 +25,7 @@ pub trait Scan: Debug + Send + Sync {
     }
 
     /// What the core hears when the read has failed.
-    fn failed(&self, reason: String) -> Event;
+    fn failure_event(&self, reason: String) -> Event;
 
     /// The connections whose responses will carry what is read, each named once. The read begins only when all of them
     /// have room; [`Event::bytes_for`] says how much of it they got.
@@ -33,18 +33,18 @@ pub trait Scan: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// What the core hears instead of a read when these recipients have no room. [`Event::Relieved`] follows for each.
+    /// What the core hears instead of a read when these recipients have no room. [`Event::CongestionCleared`] follows for each.
     /// With `None` the read waits for them.
-    fn postponed(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
+    fn postponed_event(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
         None
     }
 
     /// Reads on the caller's thread, however long it takes. Like a reader, it tries the page cache first.
     fn run(&self, view: &View) -> Event {
-        let read = match self.read(view, Patience::CachedOnly) {
-            Err(ReadError::WouldBlock) => self.read(view, Patience::MayBlock),
+        let read = match self.read(view, ReadMode::CacheOnly) {
+            Err(ReadError::WouldBlock) => self.read(view, ReadMode::Blocking),
             read => read,
         };
-        read.unwrap_or_else(|error| self.failed(error.to_string()))
+        read.unwrap_or_else(|error| self.failure_event(error.to_string()))
     }
 }

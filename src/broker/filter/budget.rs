@@ -5,7 +5,7 @@
 
 use crate::protocol::record::RecordView;
 use crate::protocol::sql92::Filter;
-use crate::store::{Patience, ReadError};
+use crate::store::{ReadMode, ReadError};
 
 /// The work of one read, in the units of [`crate::protocol::sql92::Evaluation::cost`].
 const READ_COST_MAX: usize = 500_000;
@@ -17,14 +17,14 @@ const RECORD_BYTES_PER_UNIT: usize = 8;
 #[derive(Debug)]
 pub struct FilterBudget {
     spent: usize,
-    patience: Patience,
+    read_mode: ReadMode,
 }
 
 impl FilterBudget {
     /// The budget of a read that begins.
     #[must_use]
-    pub fn new(patience: Patience) -> FilterBudget {
-        FilterBudget { spent: 0, patience }
+    pub fn new(read_mode: ReadMode) -> FilterBudget {
+        FilterBudget { spent: 0, read_mode }
     }
 
     /// Whether the read must end before the next message.
@@ -41,7 +41,7 @@ impl FilterBudget {
     pub fn matches(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);
-        if evaluation.cost() > READ_COST_MAX && self.patience == Patience::CachedOnly {
+        if evaluation.cost() > READ_COST_MAX && self.read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
         self.spent =

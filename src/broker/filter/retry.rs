@@ -17,14 +17,14 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::RETRY_PREFIX;
-use crate::store::{Batch, GetStatus, Read};
+use crate::store::{ReadBatch, GetStatus, ReadResult};
 
 const ATTRIBUTE_PREFIX: &str = "discarded:";
 const ANY: &str = "*";
 
 /// Whose retries in a retry topic are meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum RetryOwner {
     /// The POP retries of this group.
     Pop(Arc<str>),
     /// The retries of the group that the topic is named after: those of one original topic, or all.
@@ -35,7 +35,7 @@ pub enum Owner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discard {
     /// Whose.
-    pub owner: Owner,
+    pub owner: RetryOwner,
     /// Only those that come from these queues of the original topic.
     pub queues: Option<Range<i32>>,
     /// They are stored before this position of the log.
@@ -58,7 +58,7 @@ impl Discard {
         attributes.insert(self.attribute_name(), format!("{}:{}", self.end, self.time));
         let mut evicted = 0;
         while attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > bytes_max
-            && let Some(oldest) = Discard::all_of(attributes).min_by_key(|discard| discard.end)
+            && let Some(oldest) = Discard::from_attributes(attributes).min_by_key(|discard| discard.end)
             && attributes.remove(&oldest.attribute_name()).is_some()
         {
             evicted += 1;
@@ -67,15 +67,15 @@ impl Discard {
     }
 
     /// Those in the attributes of a retry topic.
-    pub fn all_of(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
+    pub fn from_attributes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
         attributes.iter().filter_map(|(name, value)| Discard::parse(name, value))
     }
 
     /// For example `discarded:pop:billing:*` or `discarded:pull:orders:2-3`.
     fn attribute_name(&self) -> String {
         let (kind, name) = match &self.owner {
-            Owner::Pop(group) => ("pop", &**group),
-            Owner::Pull(topic) => ("pull", topic.as_deref().unwrap_or(ANY)),
+            RetryOwner::Pop(group) => ("pop", &**group),
+            RetryOwner::Pull(topic) => ("pull", topic.as_deref().unwrap_or(ANY)),
         };
         let queues = self.queues.as_ref().map_or(ANY.to_owned(), |queues| format!("{}-{}", queues.start, queues.end));
         format!("{ATTRIBUTE_PREFIX}{kind}:{name}:{queues}")
@@ -84,8 +84,8 @@ impl Discard {
     fn parse(name: &str, value: &str) -> Option<Discard> {
         let (owner, queues) = name.strip_prefix(ATTRIBUTE_PREFIX)?.rsplit_once(':')?;
         let owner = match owner.split_once(':')? {
-            ("pop", group) => Owner::Pop(group.into()),
-            ("pull", topic) => Owner::Pull((topic != ANY).then(|| topic.into())),
+            ("pop", group) => RetryOwner::Pop(group.into()),
+            ("pull", topic) => RetryOwner::Pull((topic != ANY).then(|| topic.into())),
             _ => return None,
         };
         let queues = match queues.split_once('-') {
@@ -99,13 +99,13 @@ impl Discard {
     /// Whether it applies to a retry of the group that owns it. A retry that does not name its original queue is kept unless all queues are meant.
     fn covers(&self, record: &RecordView<'_>) -> bool {
         let queue = || record.property(key::ORIGIN_QUEUE_ID)?.parse().ok();
-        let is_of_topic = || match &self.owner {
-            Owner::Pull(Some(topic)) => record.property(key::RETRY_TOPIC) == Some(&**topic),
-            Owner::Pull(None) | Owner::Pop(_) => true,
+        let matches_topic = || match &self.owner {
+            RetryOwner::Pull(Some(topic)) => record.property(key::RETRY_TOPIC) == Some(&**topic),
+            RetryOwner::Pull(None) | RetryOwner::Pop(_) => true,
         };
         record.physical_offset < self.end
             && record.store_timestamp <= self.time
-            && is_of_topic()
+            && matches_topic()
             && self.queues.as_ref().is_none_or(|queues| queue().is_some_and(|queue: i32| queues.contains(&queue)))
     }
 }
@@ -124,26 +124,26 @@ pub struct RetryFilter {
 impl RetryFilter {
     /// For the group that the retry topic is named after.
     #[must_use]
-    pub fn of_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
-        let discards = Discard::all_of(attributes).filter(|discard| matches!(discard.owner, Owner::Pull(_))).collect();
+    pub fn for_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
+        let discards = Discard::from_attributes(attributes).filter(|discard| matches!(discard.owner, RetryOwner::Pull(_))).collect();
         RetryFilter { topic: Arc::clone(topic), pop_group: None, has_pull_group: true, discards }
     }
 
     /// For a group whose POP retries the topic holds.
     #[must_use]
-    pub fn of_pop_group(
+    pub fn for_pop_group(
         topic: &Arc<str>,
         attributes: &BTreeMap<String, String>,
         group: &Arc<str>,
         has_pull_group: bool,
     ) -> RetryFilter {
-        let own = Owner::Pop(Arc::clone(group));
+        let owner = RetryOwner::Pop(Arc::clone(group));
         RetryFilter {
             topic: Arc::clone(topic),
             pop_group: Some(Arc::clone(group)),
             has_pull_group: has_pull_group
-                || Discard::all_of(attributes).any(|discard| matches!(discard.owner, Owner::Pull(_))),
-            discards: Discard::all_of(attributes).filter(|discard| discard.owner == own).collect(),
+                || Discard::from_attributes(attributes).any(|discard| matches!(discard.owner, RetryOwner::Pull(_))),
+            discards: Discard::from_attributes(attributes).filter(|discard| discard.owner == owner).collect(),
         }
     }
 
@@ -161,21 +161,21 @@ impl RetryFilter {
 
     /// Removes the other records from what a pull has read.
     #[must_use]
-    pub fn apply(&self, batch: Batch) -> Batch {
+    pub fn apply(&self, batch: ReadBatch) -> ReadBatch {
         if batch.read.status != GetStatus::Found {
             return batch;
         }
         let (mut records, mut lengths, mut rest) = (Vec::new(), Vec::new(), &batch.records[..]);
         for length in &batch.lengths {
-            let (record, behind) = rest.split_at(*length);
-            rest = behind;
+            let (record, remaining) = rest.split_at(*length);
+            rest = remaining;
             if RecordView::parse(record, BodyCrc::Trust).ok().is_none_or(|record| self.accepts(&record)) {
                 records.extend_from_slice(record);
                 lengths.push(*length);
             }
         }
         let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-        Batch { read: Read { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
+        ReadBatch { read: ReadResult { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
     }
 
     /// The group whose POP retry the record is. A pull retry, which names this topic as the target of its delay, may have inherited the property.
@@ -191,16 +191,16 @@ impl RetryFilter {
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// What a group receives of `pair.topic`; none unless that is one of its retry topics.
-pub(crate) fn filter(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
+pub(crate) fn retry_filter_for(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
     let TopicGroup { topic, group } = pair;
-    let named_after = topic.strip_prefix(RETRY_PREFIX)?;
-    let unlisted = Default::default();
-    let attributes = catalogue.topics.get(topic).map_or(&unlisted, |(_, config)| &config.attributes);
-    if *named_after == **group {
-        return Some(Arc::new(RetryFilter::of_pull_group(topic, attributes)));
+    let pull_group = topic.strip_prefix(RETRY_PREFIX)?;
+    let no_attributes = Default::default();
+    let attributes = catalogue.topics.get(topic).map_or(&no_attributes, |(_, config)| &config.attributes);
+    if *pull_group == **group {
+        return Some(Arc::new(RetryFilter::for_pull_group(topic, attributes)));
     }
     (Source::popped_topic(topic, group) != &**topic).then(|| {
-        Arc::new(RetryFilter::of_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
+        Arc::new(RetryFilter::for_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
     })
 }
 
@@ -208,7 +208,7 @@ pub(crate) fn filter(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &To
 pub(crate) fn has_pull_group(catalogue: &Catalogue, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
     let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
     catalogue.groups.get(group).is_some()
-        || offsets.has(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
+        || offsets.contains(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
         || catalogue.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
 }
 
@@ -217,19 +217,19 @@ mod tests {
     use super::*;
 
     fn discard(topic: &str, end: i64) -> Discard {
-        Discard { owner: Owner::Pull(Some(topic.into())), queues: None, end: PhysicalOffset(end), time: Millis(7) }
+        Discard { owner: RetryOwner::Pull(Some(topic.into())), queues: None, end: PhysicalOffset(end), time: Millis(7) }
     }
 
     #[test]
     fn discards_are_read_back_from_attributes() {
         let all = [
-            Discard { owner: Owner::Pop("a-b".into()), queues: Some(2..3), ..discard("", 1) },
-            Discard { owner: Owner::Pull(None), ..discard("", 2) },
+            Discard { owner: RetryOwner::Pop("a-b".into()), queues: Some(2..3), ..discard("", 1) },
+            Discard { owner: RetryOwner::Pull(None), ..discard("", 2) },
             discard("t", 3),
         ];
         let mut attributes = BTreeMap::from([("reserve.time".to_owned(), "1".to_owned())]);
         all.iter().for_each(|discard| assert_eq!(discard.add_to(&mut attributes, PhysicalOffset(0), 1_000), 0));
-        assert_eq!((Discard::all_of(&attributes).collect::<Vec<_>>(), attributes.len()), (all.to_vec(), 4));
+        assert_eq!((Discard::from_attributes(&attributes).collect::<Vec<_>>(), attributes.len()), (all.to_vec(), 4));
     }
 
     #[test]
@@ -238,6 +238,6 @@ mod tests {
         let mut add =
             |topic, end, log_start| discard(topic, end).add_to(&mut attributes, PhysicalOffset(log_start), 50);
         assert_eq!([add("d", 10, 0), add("c", 20, 0), add("b", 30, 10), add("a", 40, 10)], [0, 0, 0, 1]);
-        assert_eq!(Discard::all_of(&attributes).collect::<Vec<_>>(), [discard("a", 40), discard("b", 30)]);
+        assert_eq!(Discard::from_attributes(&attributes).collect::<Vec<_>>(), [discard("a", 40), discard("b", 30)]);
     }
 }

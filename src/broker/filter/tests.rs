@@ -8,7 +8,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView, records};
 use crate::protocol::sql92::Filter;
-use crate::store::{Patience, ReadError};
+use crate::store::{ReadMode, ReadError};
 
 const TERMS: usize = 3_000;
 const BACKLOG: usize = 200;
@@ -16,7 +16,7 @@ const BACKLOG: usize = 200;
 const READ_COMPARISONS_MAX: usize = 25_000;
 
 /// Matches the shops from `first` on. About 48 KB.
-fn shops(first: usize) -> String {
+fn shops_expression(first: usize) -> String {
     (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
 
@@ -28,17 +28,17 @@ fn broker() -> Bench {
 }
 
 /// Stores one message for each shop in a single turn.
-fn produce<'s>(bench: &mut Bench, shops: impl Iterator<Item = &'s str>) {
+fn produce<'s>(bench: &mut Bench, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
-    bench.send_together(&shops.map(send).collect::<Vec<_>>(), true);
+    bench.send_together(&shop_names.map(send).collect::<Vec<_>>(), true);
     assert!(bench.replies.iter().all(|(_, response)| response.code == 0));
 }
 
 /// A pull, pop or notification that waits for a match.
-fn consume(code: i32, from: i64, expression: &str) -> Command {
+fn consume_request(code: i32, from: i64, expression: &str) -> Command {
     let from = from.to_string();
     let common = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("maxMsgNums", "32")];
-    let own: &[_] = match code {
+    let specific: &[_] = match code {
         PULL_MESSAGE => &[
             ("queueOffset", &*from),
             ("sysFlag", "6"),
@@ -56,7 +56,7 @@ fn consume(code: i32, from: i64, expression: &str) -> Command {
             ("exp", expression),
         ],
     };
-    command(code, &[&common[..], own].concat(), "")
+    command(code, &[&common[..], specific].concat(), "")
 }
 
 fn offsets(response: &Command) -> Vec<i64> {
@@ -68,10 +68,10 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
     for code in [PULL_MESSAGE, POP_MESSAGE, NOTIFICATION] {
         for is_held in [false, true] {
             let mut bench = broker();
-            let held: Option<RequestId> = is_held.then(|| bench.send(consume(code, 0, &shops(0))));
+            let held: Option<RequestId> = is_held.then(|| bench.send(consume_request(code, 0, &shops_expression(0))));
             let reads = bench.reads;
             produce(&mut bench, std::iter::repeat_n("other", BACKLOG).chain(["s2999"]));
-            let id = held.unwrap_or_else(|| bench.send(consume(code, 0, &shops(0))));
+            let id = held.unwrap_or_else(|| bench.send(consume_request(code, 0, &shops_expression(0))));
 
             let response = bench.answer(id).expect("the last message matches");
             match code {
@@ -91,7 +91,7 @@ fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
         produce(&mut bench, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
         let (mut received, mut from) = (Vec::new(), 0);
         loop {
-            let id = bench.send(consume(code, from, &shops(0)));
+            let id = bench.send(consume_request(code, from, &shops_expression(0)));
             let Some(response) = bench.answer(id) else { break };
             received.extend(offsets(&response));
             from = response.ext.get("nextBeginOffset").map_or(0, |next| next.parse().unwrap());
@@ -104,29 +104,29 @@ fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
 fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
     let mut bench = broker();
     produce(&mut bench, [&*"x".repeat(30_000)].into_iter());
-    let bytes = bench.machine.store.view().record_at(PhysicalOffset(0), Patience::MayBlock).unwrap().unwrap();
+    let bytes = bench.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
     let record = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let filter = Filter::parse(&["shop CONTAINS 'y'"; 100].join(" OR ")).unwrap();
 
-    assert!(matches!(FilterBudget::new(Patience::CachedOnly).matches(&filter, &record), Err(ReadError::WouldBlock)));
-    let mut on_pool = FilterBudget::new(Patience::MayBlock);
+    assert!(matches!(FilterBudget::new(ReadMode::CacheOnly).matches(&filter, &record), Err(ReadError::WouldBlock)));
+    let mut on_pool = FilterBudget::new(ReadMode::Blocking);
     assert!(!on_pool.matches(&filter, &record).unwrap());
     assert!(on_pool.is_spent());
 }
 
 #[test]
-fn a_turn_parses_one_long_expression_and_answers_the_rest_in_order_afterwards() {
+fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
     const REQUESTS: usize = 8;
     for code in [PULL_MESSAGE, POP_MESSAGE] {
         let mut bench = broker();
         // An invalid expression is never cached, and is answered in the turn that parses it.
-        let invalid: Vec<_> = (0..REQUESTS).map(|first| consume(code, 0, &(shops(first) + " OR"))).collect();
+        let invalid: Vec<_> = (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
         bench.send_together(&invalid, true);
         assert_eq!(bench.yields, REQUESTS);
         assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);
         assert!(bench.replies.is_sorted_by_key(|(id, _)| *id));
 
-        bench.send_together(&vec![consume(code, 0, &shops(0)); REQUESTS], true);
+        bench.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], true);
         assert_eq!(bench.yields, REQUESTS + 1, "a known expression is not parsed again");
     }
 }

@@ -13,14 +13,14 @@ pub struct Members(pub BTreeMap<BrokerId, String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// It is not registered and serves no client: it makes sure first that it has what the others have.
-    Joining {
+    PreOnline {
         /// What it waits for, for /readyz and the log.
         waits_for: String,
     },
     /// It is registered and serves.
     Online,
     /// It serves what it has, and is no copy of its master, or has a slave that is none.
-    Apart {
+    Diverged {
         /// What both have, and what settles it.
         reason: String,
     },

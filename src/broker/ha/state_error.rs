@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::raft::HardFileError;
+use crate::raft::HardStateFileError;
 
 /// Why a member does not know what it has promised.
 #[derive(Debug, thiserror::Error)]
-pub enum StateError {
+pub enum StateFileError {
     /// The file cannot be read or written.
     #[error("{}: {reason}", path.display())]
     Io {
@@ -17,10 +17,10 @@ pub enum StateError {
     },
     /// The file is damaged.
     #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its store, and add it again", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong.
-        reason: HardFileError,
+        reason: HardStateFileError,
     },
 }

@@ -1,6 +1,6 @@
 //! Where a slave finds its master.
 
-use crate::replication::following::Leader;
+use crate::replication::following::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// Addresses of the master of a broker's name, as far as known; both stay when the master goes.
@@ -17,7 +17,7 @@ pub struct Upstream {
 impl Upstream {
     /// Where the log comes from.
     #[must_use]
-    pub fn leader(&self) -> Leader {
-        Leader { address: self.ha_address.clone(), local_link: self.local_link.clone(), term: None }
+    pub fn leader(&self) -> LeaderEndpoint {
+        LeaderEndpoint { address: self.ha_address.clone(), local_link: self.local_link.clone(), term: None }
     }
 }

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::LiteEffect;
 use super::attributes;
-use super::attributes::Group;
-use super::subscriptions::Consumer;
-use super::{Lite, Parts, What};
+use super::attributes::LiteGroup;
+use super::subscriptions::LiteConsumer;
+use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::engine::scan::Scan;
@@ -19,128 +19,128 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lite::LiteInfoRequest;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::lite;
-use crate::store::{LITE_QUEUE, Patience, ReadError, View};
+use crate::store::{LITE_QUEUE, ReadMode, ReadError, View};
 
 /// Names in one list of an answer.
 const LISTED_MAX: usize = 10_000;
 
 /// An answer that still lacks what must be read.
 #[derive(Debug)]
-struct Report {
+struct AdminQueryScan {
     to: RequestId,
     body: Value,
-    lacks: Lacks,
+    lookup: PendingLookup,
 }
 
 #[derive(Debug)]
-enum Lacks {
+enum PendingLookup {
     /// The ends of a queue.
-    Ends(Arc<str>),
+    OffsetRange(Arc<str>),
     /// How far a group is behind in one queue, from its offset.
-    Lag(Arc<str>, QueueOffset),
+    QueueLag(Arc<str>, QueueOffset),
     /// The same in all, and so many of the worst.
-    Lags(Vec<(Arc<str>, QueueOffset)>, usize),
+    GroupLag(Vec<(Arc<str>, QueueOffset)>, usize),
 }
 
 impl Lite {
     /// Returns `None` if the response follows a read.
-    pub(super) fn inform(
+    pub(super) fn handle_admin_query(
         &mut self,
-        parts: &mut Parts<'_>,
+        context: &mut LiteContext<'_>,
         to: RequestId,
         command: &Command,
     ) -> Result<Option<Command>, Error> {
-        let asked = LiteInfoRequest::decode(&command.ext)?;
-        let (body, lacks) = match command.code {
-            request::GET_BROKER_LITE_INFO => return Ok(Some(ok_json(&self.of_broker(parts)))),
-            request::GET_PARENT_TOPIC_INFO => return Ok(Some(ok_json(&of_parent(parts, asked.topic)?))),
-            request::GET_LITE_CLIENT_INFO => return Ok(Some(ok_json(&self.of_client(parts, &asked)?))),
-            request::GET_LITE_TOPIC_INFO => self.of_lite_topic(parts, &asked)?,
-            request::GET_LITE_GROUP_INFO => of_group(parts, &asked)?,
+        let header = LiteInfoRequest::decode(&command.ext)?;
+        let (body, lookup) = match command.code {
+            request::GET_BROKER_LITE_INFO => return Ok(Some(ok_json(&self.broker_info(context)))),
+            request::GET_PARENT_TOPIC_INFO => return Ok(Some(ok_json(&parent_topic_info(context, header.topic)?))),
+            request::GET_LITE_CLIENT_INFO => return Ok(Some(ok_json(&self.client_info(context, &header)?))),
+            request::GET_LITE_TOPIC_INFO => self.lite_topic_info(context, &header)?,
+            request::GET_LITE_GROUP_INFO => group_info(context, &header)?,
             _ => {
-                parent_of(parts, asked.group)?;
-                self.subscriptions.hint_group(asked.group);
+                parent_of(context, header.group)?;
+                self.subscriptions.mark_group_ready(header.group);
                 return Ok(Some(ok()));
             }
         };
-        parts.effects.push(LiteEffect::Scan(Arc::new(Report { to, body, lacks })));
+        context.effects.push(LiteEffect::Scan(Arc::new(AdminQueryScan { to, body, lookup })));
         Ok(None)
     }
 
-    fn of_broker(&self, parts: &Parts<'_>) -> Value {
-        let parents = || parts.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
-        let lives: BTreeMap<&str, i64> =
+    fn broker_info(&self, context: &LiteContext<'_>) -> Value {
+        let parents = || context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
+        let ttl_minutes: BTreeMap<&str, i64> =
             parents().map(|(name, config)| (&**name, attributes::expiration_minutes(config))).collect();
-        let groups: BTreeMap<&str, Vec<&str>> = parents().map(|(name, _)| (&**name, groups_of(parts, name))).collect();
+        let groups: BTreeMap<&str, Vec<&str>> = parents().map(|(name, _)| (&**name, groups_of(context, name))).collect();
         json!({
             "storeType": "default",
-            "maxLmqNum": parts.turn.config.lite.topics_max,
-            "currentLmqNum": parts.turn.view.lite_queues(None).len(),
+            "maxLmqNum": context.turn.config.lite.topics_max,
+            "currentLmqNum": context.turn.view.lite_queues(None).len(),
             "liteSubscriptionCount": self.subscriptions.len(),
             "orderInfoCount": self.leases.pairs().count(),
-            "cqTableSize": parts.turn.view.topics().len(),
-            "offsetTableSize": parts.offsets.pairs(),
+            "cqTableSize": context.turn.view.topics().len(),
+            "offsetTableSize": context.offsets.pair_count(),
             "eventMapSize": self.subscriptions.subscribers.len(),
-            "topicMeta": lives,
+            "topicMeta": ttl_minutes,
             "groupMeta": groups,
         })
     }
 
-    fn of_client(&self, parts: &Parts<'_>, asked: &LiteInfoRequest<'_>) -> Result<Value, Error> {
-        let group = Arc::clone(Group::bound_to(parts.catalogue, asked.group, asked.topic)?.name);
-        let mut body = json!({ "parentTopic": asked.topic, "group": asked.group, "clientId": asked.client_id, "liteTopicCount": -1 });
+    fn client_info(&self, context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<Value, Error> {
+        let group = Arc::clone(LiteGroup::bound_to(context.catalogue, header.group, header.topic)?.name);
+        let mut body = json!({ "parentTopic": header.topic, "group": header.group, "clientId": header.client_id, "liteTopicCount": -1 });
         if let Some(subscriber) =
-            self.subscriptions.subscribers.get(&Consumer { group, client: asked.client_id.into() })
+            self.subscriptions.subscribers.get(&LiteConsumer { group, client: header.client_id.into() })
         {
             body["liteTopicCount"] = subscriber.queues.len().into();
-            body["liteTopicSet"] = subscriber.queues.iter().take(listed(asked)).map(|queue| &**queue).collect();
-            body["lastAccessTime"] = subscriber.heard.wall.0.into();
+            body["liteTopicSet"] = subscriber.queues.iter().take(list_limit(header)).map(|queue| &**queue).collect();
+            body["lastAccessTime"] = subscriber.last_contact.wall.0.into();
         }
         Ok(body)
     }
 
-    fn of_lite_topic(&self, parts: &Parts<'_>, asked: &LiteInfoRequest<'_>) -> Result<(Value, Lacks), Error> {
-        let queue = attributes::queue(attributes::parent(parts.catalogue, asked.topic)?.0, asked.lite_topic)?;
+    fn lite_topic_info(&self, context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<(Value, PendingLookup), Error> {
+        let queue = attributes::queue(attributes::parent_topic(context.catalogue, header.topic)?.0, header.lite_topic)?;
         let consumers = self.subscriptions.consumers_of(&queue, None);
         let subscribers: Value = consumers
             .iter()
             .take(LISTED_MAX)
-            .map(|who| json!({ "clientId": &*who.client, "group": &*who.group }))
+            .map(|consumer| json!({ "clientId": &*consumer.client, "group": &*consumer.group }))
             .collect();
         Ok((
-            json!({ "parentTopic": asked.topic, "liteTopic": asked.lite_topic, "subscriber": subscribers }),
-            Lacks::Ends(queue),
+            json!({ "parentTopic": header.topic, "liteTopic": header.lite_topic, "subscriber": subscribers }),
+            PendingLookup::OffsetRange(queue),
         ))
     }
 }
 
-fn of_parent(parts: &Parts<'_>, topic: &str) -> Result<Value, Error> {
-    let ttl = attributes::expiration_minutes(attributes::parent(parts.catalogue, topic)?.1);
-    let [all, own] = [None, Some(topic)].map(|parent| parts.turn.view.lite_queues(parent).len());
-    Ok(json!({ "topic": topic, "ttl": ttl, "groups": groups_of(parts, topic), "lmqNum": all, "liteTopicCount": own }))
+fn parent_topic_info(context: &LiteContext<'_>, topic: &str) -> Result<Value, Error> {
+    let ttl = attributes::expiration_minutes(attributes::parent_topic(context.catalogue, topic)?.1);
+    let [all, own] = [None, Some(topic)].map(|parent| context.turn.view.lite_queues(parent).len());
+    Ok(json!({ "topic": topic, "ttl": ttl, "groups": groups_of(context, topic), "lmqNum": all, "liteTopicCount": own }))
 }
 
-fn of_group(parts: &Parts<'_>, asked: &LiteInfoRequest<'_>) -> Result<(Value, Lacks), Error> {
-    let parent = parent_of(parts, asked.group)?;
-    let position = |queue: &str| parts.offsets.get(queue, asked.group, LITE_QUEUE);
-    let lacks = if asked.lite_topic.is_empty() {
-        let queues = parts.turn.view.lite_queues(Some(parent)).into_iter();
-        Lacks::Lags(queues.filter_map(|queue| position(&queue).map(|offset| (queue, offset))).collect(), listed(asked))
+fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<(Value, PendingLookup), Error> {
+    let parent = parent_of(context, header.group)?;
+    let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LITE_QUEUE);
+    let lookup = if header.lite_topic.is_empty() {
+        let queues = context.turn.view.lite_queues(Some(parent)).into_iter();
+        PendingLookup::GroupLag(queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect(), list_limit(header))
     } else {
-        let queue = attributes::queue(parent, asked.lite_topic)?;
-        let offset = position(&queue).unwrap_or_default();
-        Lacks::Lag(queue, offset)
+        let queue = attributes::queue(parent, header.lite_topic)?;
+        let offset = consumer_offset(&queue).unwrap_or_default();
+        PendingLookup::QueueLag(queue, offset)
     };
-    Ok((json!({ "group": asked.group, "parentTopic": parent, "liteTopic": asked.lite_topic }), lacks))
+    Ok((json!({ "group": header.group, "parentTopic": parent, "liteTopic": header.lite_topic }), lookup))
 }
 
-fn parent_of<'p>(parts: &Parts<'p>, group: &str) -> Result<&'p str, Error> {
+fn parent_of<'p>(context: &LiteContext<'p>, group: &str) -> Result<&'p str, Error> {
     let reason = || format!("group {group} consumes no lite topics: it has no attribute lite.bind.topic");
-    attributes::bound_topic(parts.catalogue.group(group)?.1).ok_or_else(|| Error::InvalidParameter { reason: reason() })
+    attributes::bound_topic(context.catalogue.group(group)?.1).ok_or_else(|| Error::InvalidParameter { reason: reason() })
 }
 
-fn groups_of<'p>(parts: &Parts<'p>, topic: &str) -> Vec<&'p str> {
-    parts
+fn groups_of<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {
+    context
         .catalogue
         .groups
         .iter()
@@ -149,22 +149,22 @@ fn groups_of<'p>(parts: &Parts<'p>, topic: &str) -> Vec<&'p str> {
         .collect()
 }
 
-fn listed(asked: &LiteInfoRequest<'_>) -> usize {
-    usize::try_from(asked.max_count).unwrap_or(0).min(LISTED_MAX)
+fn list_limit(header: &LiteInfoRequest<'_>) -> usize {
+    usize::try_from(header.max_count).unwrap_or(0).min(LISTED_MAX)
 }
 
-impl Scan for Report {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        if patience == Patience::CachedOnly {
+impl Scan for AdminQueryScan {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
         let end = |queue: &str| view.queue_range(queue, LITE_QUEUE).max;
         let time = |queue: &str, offset| {
-            view.store_time(queue, LITE_QUEUE, offset, patience).map(|time| time.map_or(-1, |time| time.0))
+            view.store_time(queue, LITE_QUEUE, offset, read_mode).map(|time| time.map_or(-1, |time| time.0))
         };
         let mut body = self.body.clone();
-        match &self.lacks {
-            Lacks::Ends(queue) => {
+        match &self.lookup {
+            PendingLookup::OffsetRange(queue) => {
                 let range = view.queue_range(queue, LITE_QUEUE);
                 let last = time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
@@ -172,40 +172,40 @@ impl Scan for Report {
                 // Java asks the route; here it says that the messages have come to this broker.
                 body["shardingToBroker"] = (range.max.0 > 0).into();
             }
-            Lacks::Lag(queue, offset) => {
+            PendingLookup::QueueLag(queue, offset) => {
                 let last = time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
                 body["totalLagCount"] = end(queue).0.saturating_sub(offset.0).into();
                 body["earliestUnconsumedTimestamp"] = time(queue, *offset)?.into();
                 body["liteTopicOffsetWrapper"] =
                     json!({ "brokerOffset": end(queue).0, "consumerOffset": offset.0, "lastTimestamp": last });
             }
-            Lacks::Lags(positions, worst) => {
+            PendingLookup::GroupLag(consumer_offsets, top_k) => {
                 let mut lags = Vec::new();
-                for (queue, offset) in positions {
+                for (queue, offset) in consumer_offsets {
                     let range = view.queue_range(queue, LITE_QUEUE);
                     let from = range.min.max(*offset);
                     if let Some((_, name)) = lite::split(queue).filter(|_| from < range.max) {
                         lags.push((time(queue, from)?, range.max - from, name));
                     }
                 }
-                add_lags(&mut body, lags, *worst);
+                add_lags(&mut body, lags, *top_k);
             }
         }
-        Ok(What::Answer(self.to, Box::new(ok_json(&body))).into())
+        Ok(ReadOutcome::Response(self.to, Box::new(ok_json(&body))).into())
     }
 
-    fn failed(&self, reason: String) -> Event {
-        What::Answer(self.to, Box::new(Error::Read { reason }.to_response())).into()
+    fn failure_event(&self, reason: String) -> Event {
+        ReadOutcome::Response(self.to, Box::new(Error::Read { reason }.to_response())).into()
     }
 }
 
 /// Each lag is since when, how many messages, and in which lite topic.
-fn add_lags(body: &mut Value, mut lags: Vec<(i64, i64, &str)>, worst: usize) {
+fn add_lags(body: &mut Value, mut lags: Vec<(i64, i64, &str)>, top_k: usize) {
     let entry = |(since, count, name): &(i64, i64, &str)| json!({ "liteTopic": name, "lagCount": count, "earliestUnconsumedTimestamp": since });
     body["totalLagCount"] = lags.iter().map(|(_, count, _)| count).sum::<i64>().into();
     lags.sort();
     body["earliestUnconsumedTimestamp"] = lags.first().map_or(-1, |(since, ..)| *since).into();
-    body["lagTimestampTopK"] = lags.iter().take(worst).map(entry).collect();
+    body["lagTimestampTopK"] = lags.iter().take(top_k).map(entry).collect();
     lags.sort_by_key(|(_, count, _)| -count);
-    body["lagCountTopK"] = lags.iter().take(worst).map(entry).collect();
+    body["lagCountTopK"] = lags.iter().take(top_k).map(entry).collect();
 }

@@ -24,20 +24,20 @@ pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
 }
 
 /// A topic that has lite topics.
-pub(super) fn parent<'c>(catalogue: &'c Catalogue, topic: &str) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
+pub(super) fn parent_topic<'c>(catalogue: &'c Catalogue, topic: &str) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
     let (name, config) = catalogue.topic(topic)?;
     let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
     if is_parent(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
 }
 
 /// A group that consumes the lite topics of a topic.
-pub(super) struct Group<'c> {
+pub(super) struct LiteGroup<'c> {
     pub(super) name: &'c Arc<str>,
     pub(super) config: &'c SubscriptionGroupConfig,
 }
 
-impl<'c> Group<'c> {
-    pub(super) fn bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<Group<'c>, Error> {
+impl<'c> LiteGroup<'c> {
+    pub(super) fn bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<LiteGroup<'c>, Error> {
         let (name, config) = catalogue.group(group)?;
         if bound_topic(config) != Some(topic) {
             let reason = format!(
@@ -45,21 +45,21 @@ impl<'c> Group<'c> {
             );
             return Err(Error::InvalidParameter { reason });
         }
-        Ok(Group { name, config })
+        Ok(LiteGroup { name, config })
     }
 
-    pub(super) fn says(&self, attribute: &str, value: &str) -> bool {
-        self.config.attributes.get(attribute).is_some_and(|said| said.eq_ignore_ascii_case(value))
+    pub(super) fn has_attribute_value(&self, attribute: &str, value: &str) -> bool {
+        self.config.attributes.get(attribute).is_some_and(|actual| actual.eq_ignore_ascii_case(value))
     }
 
     /// A lite topic has one subscriber at a time.
     pub(super) fn is_exclusive(&self) -> bool {
-        self.says("lite.sub.model", "Exclusive")
+        self.has_attribute_value("lite.sub.model", "Exclusive")
     }
 
     /// The next subscriber after one has left begins with the first message.
-    pub(super) fn rewinds_on_unsubscribe(&self) -> bool {
-        self.says("lite.sub.reset.offset.unsubscribe", "true")
+    pub(super) fn resets_offset_on_unsubscribe(&self) -> bool {
+        self.has_attribute_value("lite.sub.reset.offset.unsubscribe", "true")
     }
 
     /// Its clients get all lite topics without naming them.
@@ -77,13 +77,13 @@ pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 }
 
 /// Names the queue of its lite topic in the properties of a message for `topic`; the store does the rest.
-pub(in crate::broker) fn route(turn: &Turn, topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
+pub(in crate::broker) fn set_dispatch_queue(turn: &Turn, topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
     if !is_parent(topic) {
         return Ok(());
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
     let (queue, limit) = (queue(&topic.topic_name, name)?, turn.config.lite.topics_max);
-    if !turn.view.has_room_for_lite(&queue, limit) {
+    if !turn.view.has_capacity_for_lite(&queue, limit) {
         return Err(Error::LiteTopicsFull { limit });
     }
     properties::set(properties, key::INNER_MULTI_DISPATCH, &queue);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::subscriptions::Consumer;
+use super::subscriptions::LiteConsumer;
 use crate::protocol::ids::QueueId;
 
 /// The queue of the journal that holds these lines.
@@ -16,46 +16,46 @@ pub(super) const LITE_EVICTIONS: QueueId = QueueId(1);
 /// Evictions that are remembered. Beyond that the oldest go: most are of clients that no longer run.
 const EVICTIONS_MAX: usize = 100_000;
 
-type Key = (Consumer, Arc<str>);
+type EvictionKey = (LiteConsumer, Arc<str>);
 
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
-    numbers: BTreeMap<Key, u64>,
-    by_age: BTreeMap<u64, Key>,
+    sequences: BTreeMap<EvictionKey, u64>,
+    by_age: BTreeMap<u64, EvictionKey>,
     /// Lines that are not in the journal yet.
-    unlogged: Vec<String>,
+    pending_lines: Vec<String>,
 }
 
 impl Evictions {
-    pub(super) fn contains(&self, consumer: &Consumer, queue: &Arc<str>) -> bool {
-        self.numbers.contains_key(&(consumer.clone(), Arc::clone(queue)))
+    pub(super) fn contains(&self, consumer: &LiteConsumer, queue: &Arc<str>) -> bool {
+        self.sequences.contains_key(&(consumer.clone(), Arc::clone(queue)))
     }
 
-    pub(super) fn add(&mut self, consumer: &Consumer, queue: &Arc<str>) {
+    pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
         self.change((consumer.clone(), Arc::clone(queue)), true);
     }
 
-    pub(super) fn lift(&mut self, consumer: &Consumer, queue: &Arc<str>) {
+    pub(super) fn clear(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
         if self.contains(consumer, queue) {
             self.change((consumer.clone(), Arc::clone(queue)), false);
         }
     }
 
     /// Ends the evictions of a client, except from the queues that it `still_names`.
-    pub(super) fn lift_client(&mut self, consumer: &Consumer, still_names: impl Fn(&Arc<str>) -> bool) {
-        let keys = self.numbers.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
-        let ended: Vec<Key> =
-            keys.take_while(|key| key.0 == *consumer).filter(|key| !still_names(&key.1)).cloned().collect();
+    pub(super) fn clear_client(&mut self, consumer: &LiteConsumer, is_still_listed: impl Fn(&Arc<str>) -> bool) {
+        let keys = self.sequences.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
+        let ended: Vec<EvictionKey> =
+            keys.take_while(|key| key.0 == *consumer).filter(|key| !is_still_listed(&key.1)).cloned().collect();
         ended.into_iter().for_each(|key| self.change(key, false));
     }
 
-    pub(super) fn lift_group(&mut self, group: &str) {
-        let ended: Vec<Key> = self.numbers.keys().filter(|key| *key.0.group == *group).cloned().collect();
+    pub(super) fn clear_group(&mut self, group: &str) {
+        let ended: Vec<EvictionKey> = self.sequences.keys().filter(|key| *key.0.group == *group).cloned().collect();
         ended.into_iter().for_each(|key| self.change(key, false));
     }
 
-    pub(super) fn take_unlogged(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.unlogged)
+    pub(super) fn take_pending_lines(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.pending_lines)
     }
 
     /// Applies the body of a record.
@@ -63,28 +63,28 @@ impl Evictions {
         let lines = body.split(|byte| *byte == b'\n');
         let changes = lines.filter_map(|line| serde_json::from_slice::<(bool, String, String, String)>(line).ok());
         for (is_evicted, group, client, queue) in changes {
-            self.set((Consumer { group: group.into(), client: client.into() }, queue.into()), is_evicted);
+            self.set((LiteConsumer { group: group.into(), client: client.into() }, queue.into()), is_evicted);
         }
     }
 
-    fn change(&mut self, key: Key, is_evicted: bool) {
-        self.unlogged.push(serde_json::json!([is_evicted, &*key.0.group, &*key.0.client, &*key.1]).to_string());
+    fn change(&mut self, key: EvictionKey, is_evicted: bool) {
+        self.pending_lines.push(serde_json::json!([is_evicted, &*key.0.group, &*key.0.client, &*key.1]).to_string());
         self.set(key, is_evicted);
     }
 
-    fn set(&mut self, key: Key, is_evicted: bool) {
-        if let Some(number) = self.numbers.remove(&key) {
-            self.by_age.remove(&number);
+    fn set(&mut self, key: EvictionKey, is_evicted: bool) {
+        if let Some(sequence) = self.sequences.remove(&key) {
+            self.by_age.remove(&sequence);
         }
         if is_evicted {
-            let number = self.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
-            self.numbers.insert(key.clone(), number);
-            self.by_age.insert(number, key);
+            let sequence = self.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
+            self.sequences.insert(key.clone(), sequence);
+            self.by_age.insert(sequence, key);
         }
         if self.by_age.len() > EVICTIONS_MAX
             && let Some((_, oldest)) = self.by_age.pop_first()
         {
-            self.numbers.remove(&oldest);
+            self.sequences.remove(&oldest);
         }
     }
 }

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::LiteEffect;
-use super::{Lite, Parts, What, attributes, journal};
+use super::{Lite, LiteContext, ReadOutcome, attributes, journal};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
-use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, Patience, ReadError, View};
+use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadMode, ReadError, View};
 
 /// Queues that one sweep deletes.
 const EXPIRED_MAX: usize = 1_000;
@@ -19,90 +19,90 @@ const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
 /// When the leader looks at the age of its lite topics.
 #[derive(Debug, Default)]
-pub(super) struct Sweeps {
+pub(super) struct SweepSchedule {
     next: Moment,
     is_running: bool,
 }
 
 /// A queue that was found to be old.
 #[derive(Debug)]
-pub(super) struct Expired {
+pub(super) struct ExpiredQueue {
     queue: Arc<str>,
     serial: u64,
     end: QueueOffset,
 }
 
 #[derive(Debug)]
-struct Sweep {
+struct ExpirySweep {
     term: u64,
     /// Parent topics, and before when the last message of a lite topic of theirs is too old.
     parents: Vec<(Arc<str>, Millis)>,
 }
 
-impl Scan for Sweep {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+impl Scan for ExpirySweep {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         // Too long for a thread that serves sockets.
-        if patience == Patience::CachedOnly {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
         let mut expired = Vec::new();
-        for (parent, before) in &self.parents {
+        for (parent, cutoff) in &self.parents {
             for queue in view.lite_queues(Some(parent)) {
                 let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_MAX) else { continue };
                 let end = view.queue_range(&queue, LITE_QUEUE).max;
-                if view.store_time(&queue, LITE_QUEUE, end + -1, patience)? < Some(*before) {
-                    expired.push(Expired { queue, serial, end });
+                if view.store_time(&queue, LITE_QUEUE, end + -1, read_mode)? < Some(*cutoff) {
+                    expired.push(ExpiredQueue { queue, serial, end });
                 }
             }
         }
-        Ok(What::Expired(self.term, expired).into())
+        Ok(ReadOutcome::Expired(self.term, expired).into())
     }
 
-    fn failed(&self, reason: String) -> Event {
+    fn failure_event(&self, reason: String) -> Event {
         tracing::warn!(reason, "the age of lite topics cannot be read; the next check tries again");
-        What::Expired(self.term, Vec::new()).into()
+        ReadOutcome::Expired(self.term, Vec::new()).into()
     }
 }
 
 impl Lite {
     /// Starts a sweep if one is due.
-    pub(super) fn sweep(&mut self, parts: &mut Parts<'_>) {
-        let (now, options, view) = (parts.turn.time, &parts.turn.config.lite, &parts.turn.view);
-        let is_young = now.steady.since(parts.turn.started.steady) < options.life_millis_min;
-        if is_young || now.steady < self.sweeps.next || self.sweeps.is_running || parts.turn.is_slave() {
+    pub(super) fn sweep(&mut self, context: &mut LiteContext<'_>) {
+        let (now, options, view) = (context.turn.time, &context.turn.config.lite, &context.turn.view);
+        let started_recently = now.steady.since(context.turn.started.steady) < options.life_millis_min;
+        if started_recently || now.steady < self.sweeps.next || self.sweeps.is_running || context.turn.is_slave() {
             return;
         }
         // Behind a deletion that is not dispatched yet, a name may already stand for another queue.
-        if !self.journal.has_inherited(view) || journal::is_pending(view, LITE_DELETIONS) {
+        if !self.journal.has_dispatched_inherited(view) || journal::is_pending(view, LITE_DELETIONS) {
             return;
         }
         self.sweeps.next = now.steady.plus(options.sweep_millis);
-        let parents = parts.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
-        let lives = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
-        let mortal = lives.filter(|(_, life)| *life > 0);
+        let parents = context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
+        let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
+        let expiring = ttls.filter(|(_, ttl)| *ttl > 0);
         let parents: Vec<_> =
-            mortal.map(|(name, life)| (Arc::clone(name), now.wall.plus(-life.max(options.life_millis_min)))).collect();
+            expiring.map(|(name, ttl)| (Arc::clone(name), now.wall.plus(-ttl.max(options.life_millis_min)))).collect();
         if !parents.is_empty() {
             self.sweeps.is_running = true;
-            parts.effects.push(LiteEffect::Scan(Arc::new(Sweep { term: self.term, parents })));
+            context.effects.push(LiteEffect::Scan(Arc::new(ExpirySweep { term: self.term, parents })));
         }
     }
 
     /// Records the expiry of those that have got no message since. Subscriptions stay, for the next message makes the
     /// queue again.
-    pub(super) fn expire(&mut self, parts: &mut Parts<'_>, mut expired: Vec<Expired>) {
-        let turn = parts.turn;
+    pub(super) fn expire(&mut self, context: &mut LiteContext<'_>, mut expired: Vec<ExpiredQueue>) {
+        let turn = context.turn;
         self.sweeps.is_running = false;
         if expired.len() == EXPIRED_MAX {
             self.sweeps.next = self.sweeps.next.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
-        expired.retain(|Expired { queue, serial, end }| {
-            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_number(queue, LITE_QUEUE) == *end
+        expired.retain(|ExpiredQueue { queue, serial, end }| {
+            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_queue_offset(queue, LITE_QUEUE) == *end
         });
         if !expired.is_empty() {
             tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
             let lines = expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.end }.to_string());
-            journal::write(parts, LITE_DELETIONS, lines);
+            journal::write(context, LITE_DELETIONS, lines);
         }
     }
 }

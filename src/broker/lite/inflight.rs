@@ -28,7 +28,7 @@ impl PopClock {
     }
 
     /// The time for a handle that follows the `newest` one of its delivery.
-    pub(super) fn after(&mut self, newest: Millis, now: Millis) -> Millis {
+    pub(super) fn next_after(&mut self, newest: Millis, now: Millis) -> Millis {
         if self.time == newest {
             self.tick();
         }
@@ -45,28 +45,28 @@ impl PopClock {
 
 /// One message that is out.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct InFlightMessage {
     pub(super) offset: QueueOffset,
     /// How often it was handed out, without the times that do not count.
     pub(super) deliveries: u32,
-    pub(super) visible: Moment,
+    pub(super) visible_at: Moment,
     /// The times in the first and in the newest handle of this delivery.
-    pub(super) since: Millis,
-    pub(super) popped: Millis,
+    pub(super) first_pop_time: Millis,
+    pub(super) last_pop_time: Millis,
 }
 
-impl Held {
+impl InFlightMessage {
     /// Whether a handle names this delivery.
-    pub(super) fn is(&self, offset: QueueOffset, pop_time: Millis) -> bool {
-        self.offset == offset && (self.since..=self.popped).contains(&pop_time)
+    pub(super) fn matches_handle(&self, offset: QueueOffset, pop_time: Millis) -> bool {
+        self.offset == offset && (self.first_pop_time..=self.last_pop_time).contains(&pop_time)
     }
 }
 
 /// Messages that were handed out together.
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(super) struct QueueLease {
     /// Those without an acknowledgement, in order.
-    pub(super) held: Vec<Held>,
+    pub(super) unacked: Vec<InFlightMessage>,
     /// Behind the last of all.
     pub(super) end: QueueOffset,
     /// The poll that got them, and its client.
@@ -74,21 +74,21 @@ pub(super) struct Lease {
     pub(super) client: Arc<str>,
 }
 
-impl Lease {
+impl QueueLease {
     /// Until then the group gets nothing of the queue.
-    pub(super) fn until(&self) -> Option<Moment> {
-        self.held.iter().map(|held| held.visible).max()
+    pub(super) fn expires_at(&self) -> Option<Moment> {
+        self.unacked.iter().map(|message| message.visible_at).max()
     }
 
     /// Where the group goes on.
-    pub(super) fn position(&self) -> QueueOffset {
-        self.held.first().map_or(self.end, |held| held.offset)
+    pub(super) fn consumer_offset(&self) -> QueueOffset {
+        self.unacked.first().map_or(self.end, |message| message.offset)
     }
 
     /// The messages come again at that time, and this delivery does not count.
-    pub(super) fn suspend(&mut self, visible: Moment) {
-        for held in &mut self.held {
-            (held.deliveries, held.visible) = (held.deliveries.saturating_sub(1), visible);
+    pub(super) fn suspend(&mut self, visible_at: Moment) {
+        for message in &mut self.unacked {
+            (message.deliveries, message.visible_at) = (message.deliveries.saturating_sub(1), visible_at);
         }
     }
 }
@@ -96,8 +96,8 @@ impl Lease {
 #[derive(Default)]
 pub(super) struct Leases {
     /// Also those that are over: they know how often their messages came.
-    all: BTreeMap<TopicGroup, Lease>,
-    running: BTreeSet<(Moment, TopicGroup)>,
+    all: BTreeMap<TopicGroup, QueueLease>,
+    by_expiry: BTreeSet<(Moment, TopicGroup)>,
     pub(super) clock: PopClock,
 }
 
@@ -106,25 +106,25 @@ impl Leases {
         self.all.keys()
     }
 
-    pub(super) fn get(&self, pair: &TopicGroup) -> Option<&Lease> {
+    pub(super) fn get(&self, pair: &TopicGroup) -> Option<&QueueLease> {
         self.all.get(pair)
     }
 
-    pub(super) fn blocks(&self, pair: &TopicGroup, now: Moment) -> bool {
-        self.get(pair).and_then(Lease::until).is_some_and(|until| now < until)
+    pub(super) fn is_blocked(&self, pair: &TopicGroup, now: Moment) -> bool {
+        self.get(pair).and_then(QueueLease::expires_at).is_some_and(|until| now < until)
     }
 
     /// One that holds nothing is not kept.
-    pub(super) fn insert(&mut self, pair: &TopicGroup, lease: Lease) {
-        if let Some(until) = lease.until() {
-            self.running.insert((until, pair.clone()));
+    pub(super) fn insert(&mut self, pair: &TopicGroup, lease: QueueLease) {
+        if let Some(until) = lease.expires_at() {
+            self.by_expiry.insert((until, pair.clone()));
             self.all.insert(pair.clone(), lease);
         }
     }
 
-    pub(super) fn remove(&mut self, pair: &TopicGroup) -> Option<Lease> {
+    pub(super) fn remove(&mut self, pair: &TopicGroup) -> Option<QueueLease> {
         let lease = self.all.remove(pair)?;
-        self.running.remove(&(lease.until()?, pair.clone()));
+        self.by_expiry.remove(&(lease.expires_at()?, pair.clone()));
         Some(lease)
     }
 
@@ -140,21 +140,21 @@ impl Leases {
         }
     }
 
-    pub(super) fn revoke_all(&mut self, ends: impl Fn(&TopicGroup) -> bool) {
-        for pair in self.pairs().filter(|pair| ends(pair)).cloned().collect::<Vec<_>>() {
+    pub(super) fn revoke_all(&mut self, should_revoke: impl Fn(&TopicGroup) -> bool) {
+        for pair in self.pairs().filter(|pair| should_revoke(pair)).cloned().collect::<Vec<_>>() {
             self.remove(&pair);
         }
         self.clock.tick();
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.running.first().map(|(until, _)| *until)
+        self.by_expiry.first().map(|(until, _)| *until)
     }
 
     /// One whose time has run out, once.
-    pub(super) fn next_over(&mut self, now: Moment) -> Option<TopicGroup> {
+    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|until| *until <= now)?;
         self.clock.tick();
-        self.running.pop_first().map(|(_, pair)| pair)
+        self.by_expiry.pop_first().map(|(_, pair)| pair)
     }
 }

@@ -18,7 +18,7 @@ use smallvec::smallvec;
 use super::LiteEffect;
 use super::evictions::{Evictions, LITE_EVICTIONS};
 use super::subscriptions::Queues;
-use super::{Lite, Parts, What};
+use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::scan::Scan;
@@ -27,19 +27,19 @@ use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use crate::store::{Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, Patience, ReadError, RunLimit, View};
+use crate::store::{Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, ReadMode, ReadError, ScanLimit, View};
 
 /// The longest body of a record.
 const RECORD_BYTES_MAX: usize = 32 << 10;
 /// What one read takes of the journal.
-const READ_LIMIT: RunLimit = RunLimit { messages: 256, bytes: 256 << 10 };
+const READ_LIMIT: ScanLimit = ScanLimit { messages: 256, bytes: 256 << 10 };
 /// A broker that begins to serve reads this many of the newest eviction records.
 const EVICTION_RECORDS_MAX: i64 = 10_000;
 /// The pause after a read that failed.
 const RETRY_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Replay {
+enum ReplayState {
     /// The broker serves no consumers, or records of an earlier leader are not dispatched yet.
     #[default]
     Waiting,
@@ -51,7 +51,7 @@ enum Replay {
 /// How far the journal has been replayed since this broker began to serve.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    replay: Replay,
+    replay: ReplayState,
     /// The end of the log when it began.
     inherited_end: PhysicalOffset,
     /// The next deletion record; none before the first read has ended.
@@ -60,39 +60,39 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn begin(view: &View, now: Moment) -> Journal {
-        Journal { replay: Replay::Due(now), inherited_end: view.log_range().1, next: None }
+        Journal { replay: ReplayState::Due(now), inherited_end: view.log_range().1, next: None }
     }
 
     /// Whether offsets and evictions reflect all that is dispatched.
     pub(super) fn is_replayed(&self) -> bool {
-        self.replay == Replay::Done
+        self.replay == ReplayState::Done
     }
 
     /// Whether everything that earlier leaders wrote is dispatched.
-    pub(super) fn has_inherited(&self, view: &View) -> bool {
+    pub(super) fn has_dispatched_inherited(&self, view: &View) -> bool {
         view.dispatched() >= self.inherited_end
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        if let Replay::Due(at) = self.replay { Some(at) } else { None }
+        if let ReplayState::Due(at) = self.replay { Some(at) } else { None }
     }
 
     /// A record was dispatched.
-    pub(super) fn arrived(&mut self, queue: QueueId, now: Moment) {
-        if self.replay == Replay::Waiting || self.replay == Replay::Done && queue == LITE_DELETIONS {
-            self.replay = Replay::Due(now);
+    pub(super) fn on_arrival(&mut self, queue: QueueId, now: Moment) {
+        if self.replay == ReplayState::Waiting || self.replay == ReplayState::Done && queue == LITE_DELETIONS {
+            self.replay = ReplayState::Due(now);
         }
     }
 }
 
 /// Whether a queue of the journal has records that are written and not dispatched yet.
 pub(super) fn is_pending(view: &View, queue: QueueId) -> bool {
-    view.next_number(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
+    view.next_queue_offset(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
 }
 
 /// Appends lines to a queue of the journal. A slave that acts for its master cannot write.
-pub(super) fn write(parts: &mut Parts<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
-    let turn = parts.turn;
+pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
+    let turn = context.turn;
     if turn.is_slave() {
         return;
     }
@@ -107,12 +107,12 @@ pub(super) fn write(parts: &mut Parts<'_>, queue: QueueId, lines: impl IntoItera
     for body in bodies {
         let message = system_message(LITE_JOURNAL, turn.time.wall, turn.store_host(), String::new(), body.into());
         let messages = Append { messages: smallvec![NewMessage { queue, ..message }] };
-        parts.effects.push(LiteEffect::AppendJournal(messages));
+        context.effects.push(LiteEffect::AppendJournal(messages));
     }
 }
 
 #[derive(Debug)]
-struct Read {
+struct JournalScan {
     term: u64,
     from: QueueOffset,
     with_evictions: bool,
@@ -120,35 +120,35 @@ struct Read {
 
 /// What some records say.
 #[derive(Debug, Default)]
-pub(super) struct Replayed {
+pub(super) struct ReplayBatch {
     next: QueueOffset,
     queues: Queues,
     parents: BTreeSet<String>,
     evictions: Option<Evictions>,
 }
 
-impl Scan for Read {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        if patience == Patience::CachedOnly {
+impl Scan for JournalScan {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let mut found = Replayed::default();
+        let mut batch = ReplayBatch::default();
         let next = read_records(view, LITE_DELETIONS, self.from, |record| {
-            for deletion in LiteDeletion::all_in(record.body) {
+            for deletion in LiteDeletion::parse_all(record.body) {
                 match deletion {
-                    LiteDeletion::Expired { queue, .. } if has_survived(view, queue, record.physical_offset)? => {}
-                    LiteDeletion::Expired { queue, .. } => drop(found.queues.insert(queue.into())),
-                    LiteDeletion::Parent(topic) => drop(found.parents.insert(topic.to_owned())),
+                    LiteDeletion::Expired { queue, .. } if survived_deletion(view, queue, record.physical_offset)? => {}
+                    LiteDeletion::Expired { queue, .. } => drop(batch.queues.insert(queue.into())),
+                    LiteDeletion::Parent(topic) => drop(batch.parents.insert(topic.to_owned())),
                 }
             }
             Ok(())
         })?;
         let evictions = self.with_evictions.then(|| read_evictions(view)).transpose()?;
-        Ok(What::Replayed(self.term, Ok(Replayed { next, evictions, ..found })).into())
+        Ok(ReadOutcome::Replayed(self.term, Ok(ReplayBatch { next, evictions, ..batch })).into())
     }
 
-    fn failed(&self, reason: String) -> Event {
-        What::Replayed(self.term, Err(reason)).into()
+    fn failure_event(&self, reason: String) -> Event {
+        ReadOutcome::Replayed(self.term, Err(reason)).into()
     }
 }
 
@@ -159,7 +159,7 @@ fn read_records(
     from: QueueOffset,
     mut visit: impl FnMut(&RecordView<'_>) -> Result<(), ReadError>,
 ) -> Result<QueueOffset, ReadError> {
-    let run = view.read_run(LITE_JOURNAL, queue, from, READ_LIMIT, Patience::MayBlock)?;
+    let run = view.scan_queue(LITE_JOURNAL, queue, from, READ_LIMIT, ReadMode::Blocking)?;
     let records = run.entries.iter().filter_map(|entry| RecordView::parse(entry.record.as_ref()?, BodyCrc::Trust).ok());
     for record in records {
         visit(&record)?;
@@ -168,8 +168,8 @@ fn read_records(
 }
 
 /// Whether a queue still has a message from before the record that was to delete it.
-fn has_survived(view: &View, queue: &str, record: PhysicalOffset) -> Result<bool, ReadError> {
-    let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, Patience::MayBlock)?;
+fn survived_deletion(view: &View, queue: &str, record: PhysicalOffset) -> Result<bool, ReadError> {
+    let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, ReadMode::Blocking)?;
     Ok(first.is_some_and(|unit| unit.physical < record))
 }
 
@@ -190,42 +190,42 @@ fn read_evictions(view: &View) -> Result<Evictions, ReadError> {
 
 impl Lite {
     /// Starts the next read, if there is something to replay.
-    pub(super) fn replay(&mut self, parts: &mut Parts<'_>) {
-        let (journal, view) = (&mut self.journal, &parts.turn.view);
-        if journal.next_deadline().is_none_or(|at| parts.turn.time.steady < at) {
+    pub(super) fn replay(&mut self, context: &mut LiteContext<'_>) {
+        let (journal, view) = (&mut self.journal, &context.turn.view);
+        if journal.next_deadline().is_none_or(|at| context.turn.time.steady < at) {
             return;
         }
-        if !journal.has_inherited(view) && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS)) {
-            journal.replay = Replay::Waiting;
+        if !journal.has_dispatched_inherited(view) && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS)) {
+            journal.replay = ReplayState::Waiting;
             return;
         }
         let end = view.queue_range(LITE_JOURNAL, LITE_DELETIONS).max;
-        let from = journal.next.unwrap_or_else(|| parts.offsets.lite_deletions());
+        let from = journal.next.unwrap_or_else(|| context.offsets.lite_deletions());
         let with_evictions = journal.next.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
         if from > end {
             // The offsets have outlived the end of the log, and these numbers will be given to other records.
-            parts.offsets.commit(parts.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, end);
+            context.offsets.commit(context.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, end);
         }
         if from < end || with_evictions {
-            journal.replay = Replay::Reading;
-            parts.effects.push(LiteEffect::Scan(Arc::new(Read {
+            journal.replay = ReplayState::Reading;
+            context.effects.push(LiteEffect::Scan(Arc::new(JournalScan {
                 term: self.term,
                 from: from.min(end),
                 with_evictions,
             })));
         } else {
-            (journal.replay, journal.next) = (Replay::Done, Some(end));
+            (journal.replay, journal.next) = (ReplayState::Done, Some(end));
         }
     }
 
     /// A read has ended.
-    pub(super) fn replayed(&mut self, parts: &mut Parts<'_>, found: Result<Replayed, String>) {
-        let now = parts.turn.time;
-        let Replayed { next, queues, parents, evictions } = match found {
-            Ok(found) => found,
+    pub(super) fn on_replay_batch(&mut self, context: &mut LiteContext<'_>, batch: Result<ReplayBatch, String>) {
+        let now = context.turn.time;
+        let ReplayBatch { next, queues, parents, evictions } = match batch {
+            Ok(batch) => batch,
             Err(reason) => {
-                tracing::error!(broker = %parts.turn.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
-                self.journal.replay = Replay::Due(now.steady.plus(RETRY_MILLIS));
+                tracing::error!(broker = %context.turn.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
+                self.journal.replay = ReplayState::Due(now.steady.plus(RETRY_MILLIS));
                 return;
             }
         };
@@ -234,15 +234,15 @@ impl Lite {
                 lite::split(&pair.topic)
                     .is_some_and(|(parent, _)| parents.contains(parent) || queues.contains(&pair.topic))
             };
-            parts.offsets.retain(now.wall, |pair| !is_deleted(pair));
+            context.offsets.retain(now.wall, |pair| !is_deleted(pair));
             self.leases.revoke_all(is_deleted);
         }
         if next.0 > 0 {
-            parts.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, next);
+            context.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, next);
         }
         if let Some(evictions) = evictions {
             self.evictions = evictions;
         }
-        (self.journal.replay, self.journal.next) = (Replay::Due(now.steady), Some(next));
+        (self.journal.replay, self.journal.next) = (ReplayState::Due(now.steady), Some(next));
     }
 }

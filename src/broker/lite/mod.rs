@@ -69,25 +69,25 @@ pub struct Lite {
     evictions: evictions::Evictions,
     leases: inflight::Leases,
     inherited: ack::InheritedHandles,
-    polls: pop::Polls,
+    polls: pop::SuspendedPolls,
     /// Listings for wildcard groups that are running.
-    listings: usize,
+    running_listings: usize,
     /// Queues that were examined for polls in this term.
-    examined: usize,
-    sweeps: expiry::Sweeps,
+    examined_queues: usize,
+    sweeps: expiry::SweepSchedule,
 }
 
 impl Lite {
     /// What a group holds of a lite topic.
     pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(pair)?;
-        let held = InFlight { oldest: lease.position(), messages: lease.held.len() as i64, next: lease.end };
-        Some([(LITE_QUEUE, held)].into())
+        let in_flight = InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
+        Some([(LITE_QUEUE, in_flight)].into())
     }
 
     /// When a poll or a lease is over, or the journal is to be read; at once after a hint that came late in a turn.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        if self.journal.is_replayed() && !self.subscriptions.roused.is_empty() {
+        if self.journal.is_replayed() && !self.subscriptions.woken_consumers.is_empty() {
             return Some(Moment(0));
         }
         let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
@@ -95,35 +95,35 @@ impl Lite {
     }
 
     /// The broker begins or ceases to serve consumers. Nothing in memory outlasts that.
-    fn begin_term(&mut self, parts: &mut Parts<'_>, is_serving: bool) {
-        self.release(parts, None);
+    fn begin_term(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
+        self.release_requests(context, None);
         let mut clock = self.leases.clock;
         clock.tick();
         *self = Lite { term: self.term + 1, is_serving, ..Lite::default() };
         self.leases.clock = clock;
         if is_serving {
-            let now = parts.turn.time;
-            self.journal = journal::Journal::begin(&parts.turn.view, now.steady);
+            let now = context.turn.time;
+            self.journal = journal::Journal::begin(&context.turn.view, now.steady);
             self.inherited = ack::InheritedHandles::before(self.leases.clock.read(now.wall));
-            self.replay(parts);
+            self.replay(context);
         }
     }
 
     /// Answers the waiting requests of one connection, or all.
-    fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
-        let is_meant = |of: ConnectionId| connection.is_none_or(|closed| closed == of);
-        self.polls.release(parts, |_, poll| is_meant(poll.connection));
-        for request in self.deferred.extract_if(.., |request| is_meant(request.connection)) {
-            parts.effects.push(LiteEffect::Reply { to: request.to, response: not_serving(parts.turn).to_response() });
+    fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
+        let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
+        self.polls.release(context, |_, poll| is_selected(poll.connection));
+        for request in self.deferred.extract_if(.., |request| is_selected(request.connection)) {
+            context.effects.push(LiteEffect::Reply { to: request.to, response: not_serving_error(context.turn).to_response() });
         }
     }
 
     /// Forgets silent clients, and the leases that nobody is left to take.
     pub(super) fn housekeeping(&mut self, turn: &Turn) {
         let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
-        self.subscriptions.housekeeping(|subscriber| now.since(subscriber.heard.steady) > limit);
+        self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > limit);
         let abandoned = self.leases.pairs().filter(|pair| {
-            !self.leases.blocks(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+            !self.leases.is_blocked(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
         });
         for pair in abandoned.cloned().collect::<Vec<_>>() {
             self.leases.revoke(&pair);
@@ -137,7 +137,7 @@ impl Lite {
 }
 
 /// The other parts that lite topics need.
-struct Parts<'a> {
+struct LiteContext<'a> {
     turn: &'a Turn,
     catalogue: &'a Catalogue,
     offsets: &'a mut ConsumerOffsets,
@@ -147,36 +147,36 @@ struct Parts<'a> {
 
 /// The end of a read.
 #[derive(Debug)]
-pub struct Found(What);
+pub struct LiteReadResult(ReadOutcome);
 
-impl Found {
+impl LiteReadResult {
     /// The bytes of messages that were read for a poll.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        if let What::Popped(popped) = &self.0 { popped.bytes() } else { 0 }
+        if let ReadOutcome::Popped(popped) = &self.0 { popped.bytes() } else { 0 }
     }
 }
 
 #[derive(Debug)]
-enum What {
-    Popped(pop::Popped),
+enum ReadOutcome {
+    Popped(pop::PopResult),
     InheritedAck(ack::InheritedAck, Result<bool, String>),
     Subscription(subscription_ctl::SubscriptionRequest),
-    Reset(OffsetSearch, Result<offset_reset::Positions, String>),
+    Reset(OffsetSearch, Result<offset_reset::ResolvedOffsets, String>),
     // These three begin with the term in which they were asked for.
-    Expired(u64, Vec<expiry::Expired>),
-    Replayed(u64, Result<journal::Replayed, String>),
+    Expired(u64, Vec<expiry::ExpiredQueue>),
+    Replayed(u64, Result<journal::ReplayBatch, String>),
     Listed(u64, TopicGroup, subscriptions::Queues),
-    Answer(RequestId, Box<Command>),
+    Response(RequestId, Box<Command>),
 }
 
-impl From<What> for Event {
-    fn from(what: What) -> Event {
-        Event::LiteRead(Box::new(Found(what)))
+impl From<ReadOutcome> for Event {
+    fn from(outcome: ReadOutcome) -> Event {
+        Event::LiteRead(Box::new(LiteReadResult(outcome)))
     }
 }
 
-fn not_serving(turn: &Turn) -> Error {
+fn not_serving_error(turn: &Turn) -> Error {
     Error::SlaveNotWritable { broker: turn.identity.name.clone() }
 }
 

@@ -3,16 +3,16 @@
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use super::What;
+use super::ReadOutcome;
 use super::subscriptions::Queues;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::lite;
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
 #[derive(Debug, Default)]
-pub(super) struct Hints {
+pub(super) struct ReadyQueues {
     queues: Queues,
     /// The hint that was taken last: they are taken in turns.
     last: Option<Arc<str>>,
@@ -20,7 +20,7 @@ pub(super) struct Hints {
     deferred: Queues,
 }
 
-impl Hints {
+impl ReadyQueues {
     /// Whether it is the only one. If not, whoever waits was woken by an earlier one.
     pub(super) fn add(&mut self, queue: &Arc<str>) -> bool {
         self.queues.insert(Arc::clone(queue)) && self.queues.len() == 1
@@ -62,22 +62,22 @@ impl Hints {
 
 /// Lists the lite topics of a parent for a wildcard group, outside of the broker's turn: there may be a million.
 #[derive(Debug)]
-pub(super) struct Listing {
+pub(super) struct WildcardListing {
     pub(super) term: u64,
     pub(super) wildcard: TopicGroup,
 }
 
-impl Scan for Listing {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        if patience == Patience::CachedOnly {
+impl Scan for WildcardListing {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
         let queues = view.lite_queues(lite::parent_of_prefix(&self.wildcard.topic)).into_iter().collect();
-        Ok(What::Listed(self.term, self.wildcard.clone(), queues).into())
+        Ok(ReadOutcome::Listed(self.term, self.wildcard.clone(), queues).into())
     }
 
-    fn failed(&self, reason: String) -> Event {
+    fn failure_event(&self, reason: String) -> Event {
         tracing::error!(reason, group = %self.wildcard.group, "lite topics were not listed; run mqadmin triggerLiteDispatch to deliver their older messages");
-        What::Listed(self.term, self.wildcard.clone(), Queues::new()).into()
+        ReadOutcome::Listed(self.term, self.wildcard.clone(), Queues::new()).into()
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::ready_queues::Hints;
+use super::ready_queues::ReadyQueues;
 use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::Now;
@@ -19,7 +19,7 @@ pub(super) type Queues = BTreeSet<Arc<str>>;
 
 /// A client in a group. It is known by its id, so that it may come through another Proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Consumer {
+pub(super) struct LiteConsumer {
     pub(super) group: Arc<str>,
     pub(super) client: Arc<str>,
 }
@@ -27,15 +27,15 @@ pub(super) struct Consumer {
 pub(super) struct Subscriber {
     /// Over which it was last heard, and when.
     pub(super) connection: ConnectionId,
-    pub(super) heard: Now,
+    pub(super) last_contact: Now,
     /// Queues, or a wildcard.
     pub(super) queues: Queues,
-    hints: Hints,
-    pub(super) attempt: Option<Attempt>,
+    ready_queues: ReadyQueues,
+    pub(super) attempt: Option<PollAttempt>,
 }
 
 /// The last poll of a client that got something, and where.
-pub(super) struct Attempt {
+pub(super) struct PollAttempt {
     pub(super) id: String,
     pub(super) poll: RequestId,
     pub(super) pairs: Vec<TopicGroup>,
@@ -43,23 +43,23 @@ pub(super) struct Attempt {
 
 /// How a client came to a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum SubscriptionOrigin {
     /// It asked for this lite topic (PARTIAL_ADD).
-    Request,
+    PartialAdd,
     /// The name was in the list that it repeats (COMPLETE_ADD), and may be of any age.
-    List,
+    CompleteAdd,
 }
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    pub(super) subscribers: BTreeMap<Consumer, Subscriber>,
-    by_queue: BTreeMap<(Arc<str>, Consumer), Origin>,
+    pub(super) subscribers: BTreeMap<LiteConsumer, Subscriber>,
+    by_queue: BTreeMap<(Arc<str>, LiteConsumer), SubscriptionOrigin>,
     /// By wildcard and group. They outlast their last client until the next housekeeping.
-    wildcards: BTreeMap<TopicGroup, Hints>,
+    wildcards: BTreeMap<TopicGroup, ReadyQueues>,
     /// Wildcards whose existing queues are still to be listed.
-    pub(super) unlisted: BTreeSet<TopicGroup>,
+    pub(super) wildcards_to_list: BTreeSet<TopicGroup>,
     /// Those with a new hint or a new poll.
-    pub(super) roused: BTreeSet<Consumer>,
+    pub(super) woken_consumers: BTreeSet<LiteConsumer>,
 }
 
 fn wildcard_of(parent: &str) -> Arc<str> {
@@ -75,23 +75,23 @@ impl Subscriptions {
         self.by_queue.len()
     }
 
-    pub(super) fn has(&self, consumer: &Consumer, queue: &str) -> bool {
+    pub(super) fn has(&self, consumer: &LiteConsumer, queue: &str) -> bool {
         self.subscribers.get(consumer).is_some_and(|subscriber| subscriber.queues.contains(queue))
     }
 
-    pub(super) fn queues_of(&self, consumer: &Consumer) -> Vec<Arc<str>> {
+    pub(super) fn queues_of(&self, consumer: &LiteConsumer) -> Vec<Arc<str>> {
         self.subscribers.get(consumer).into_iter().flat_map(|subscriber| subscriber.queues.iter().cloned()).collect()
     }
 
-    pub(super) fn clients_of(&self, group: &str) -> Vec<Consumer> {
-        let first = Consumer { group: group.into(), client: Arc::default() };
+    pub(super) fn clients_of(&self, group: &str) -> Vec<LiteConsumer> {
+        let first = LiteConsumer { group: group.into(), client: Arc::default() };
         let consumers = self.subscribers.range(first..).map(|(consumer, _)| consumer);
         consumers.take_while(|consumer| *consumer.group == *group).cloned().collect()
     }
 
     /// Who has subscribed to exactly this queue or wildcard, in one group or in all.
-    pub(super) fn holders(&self, name: &Arc<str>, group: Option<&str>) -> Vec<(Consumer, Origin)> {
-        let first = Consumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
+    pub(super) fn direct_subscribers(&self, name: &Arc<str>, group: Option<&str>) -> Vec<(LiteConsumer, SubscriptionOrigin)> {
+        let first = LiteConsumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
         let entries = self
             .by_queue
             .range((Arc::clone(name), first)..)
@@ -100,46 +100,46 @@ impl Subscriptions {
     }
 
     /// Who gets the messages of a queue, in one group or in all.
-    pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<Consumer> {
+    pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<LiteConsumer> {
         let names = [Arc::clone(queue), wildcard_of(lite::topic_of(queue))];
-        names.iter().flat_map(|name| self.holders(name, group)).map(|(consumer, _)| consumer).collect()
+        names.iter().flat_map(|name| self.direct_subscribers(name, group)).map(|(consumer, _)| consumer).collect()
     }
 
     /// A client was heard; nothing happens if it has no subscription.
-    pub(super) fn heard(&mut self, consumer: &Consumer, connection: ConnectionId, now: Now) {
+    pub(super) fn record_contact(&mut self, consumer: &LiteConsumer, connection: ConnectionId, now: Now) {
         if let Some(subscriber) = self.subscribers.get_mut(consumer) {
-            (subscriber.connection, subscriber.heard) = (connection, now);
+            (subscriber.connection, subscriber.last_contact) = (connection, now);
         }
     }
 
-    pub(super) fn add(&mut self, consumer: &Consumer, queue: &Arc<str>, origin: Origin, via: (ConnectionId, Now)) {
-        let (connection, heard) = via;
-        let new = || Subscriber { connection, heard, queues: Queues::new(), hints: Hints::default(), attempt: None };
+    pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>, origin: SubscriptionOrigin, contact: (ConnectionId, Now)) {
+        let (connection, last_contact) = contact;
+        let new = || Subscriber { connection, last_contact, queues: Queues::new(), ready_queues: ReadyQueues::default(), attempt: None };
         let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
         subscriber.queues.insert(Arc::clone(queue));
         self.by_queue.insert((Arc::clone(queue), consumer.clone()), origin);
         let wildcard = TopicGroup { topic: Arc::clone(queue), group: Arc::clone(&consumer.group) };
         if !is_wildcard(queue) {
-            subscriber.hints.add(queue);
+            subscriber.ready_queues.add(queue);
         } else if !self.wildcards.contains_key(&wildcard) {
-            self.wildcards.insert(wildcard.clone(), Hints::default());
-            self.unlisted.insert(wildcard);
+            self.wildcards.insert(wildcard.clone(), ReadyQueues::default());
+            self.wildcards_to_list.insert(wildcard);
         }
-        self.roused.insert(consumer.clone());
+        self.woken_consumers.insert(consumer.clone());
     }
 
     /// Whether it had the queue. With its last one a client is forgotten.
-    pub(super) fn remove(&mut self, consumer: &Consumer, queue: &Arc<str>) -> bool {
+    pub(super) fn remove(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) -> bool {
         let Some(subscriber) = self.subscribers.get_mut(consumer) else { return false };
         subscriber.queues.remove(queue);
-        subscriber.hints.remove(queue);
+        subscriber.ready_queues.remove(queue);
         if subscriber.queues.is_empty() {
             self.subscribers.remove(consumer);
         }
         self.by_queue.remove(&(Arc::clone(queue), consumer.clone())).is_some()
     }
 
-    pub(super) fn remove_all(&mut self, consumer: &Consumer) {
+    pub(super) fn remove_all(&mut self, consumer: &LiteConsumer) {
         for queue in self.queues_of(consumer) {
             self.remove(consumer, &queue);
         }
@@ -151,20 +151,20 @@ impl Subscriptions {
     }
 
     /// The hints that a poll of this client for this parent follows.
-    pub(super) fn hints_for(&mut self, consumer: &Consumer, parent: &str) -> Option<&mut Hints> {
+    pub(super) fn ready_queues_for(&mut self, consumer: &LiteConsumer, parent: &str) -> Option<&mut ReadyQueues> {
         let (subscriber, topic) = (self.subscribers.get_mut(consumer)?, wildcard_of(parent));
         match subscriber.queues.contains(&topic) {
             true => self.wildcards.get_mut(&TopicGroup { topic, group: Arc::clone(&consumer.group) }),
-            false => Some(&mut subscriber.hints),
+            false => Some(&mut subscriber.ready_queues),
         }
     }
 
     /// A queue may have something for a group, or for all.
-    pub(super) fn hint(&mut self, queue: &Arc<str>, group: Option<&str>) {
-        for (consumer, _) in self.holders(queue, group) {
+    pub(super) fn mark_ready(&mut self, queue: &Arc<str>, group: Option<&str>) {
+        for (consumer, _) in self.direct_subscribers(queue, group) {
             if let Some(subscriber) = self.subscribers.get_mut(&consumer) {
-                subscriber.hints.add(queue);
-                self.roused.insert(consumer);
+                subscriber.ready_queues.add(queue);
+                self.woken_consumers.insert(consumer);
             }
         }
         if self.wildcards.is_empty() {
@@ -172,56 +172,56 @@ impl Subscriptions {
         }
         let first = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
         let mut woken = Vec::new();
-        for (wildcard, hints) in self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic) {
-            if group.is_none_or(|group| *wildcard.group == *group) && hints.add(queue) {
+        for (wildcard, ready_queues) in self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic) {
+            if group.is_none_or(|group| *wildcard.group == *group) && ready_queues.add(queue) {
                 woken.push(wildcard.clone());
             }
         }
-        woken.iter().for_each(|wildcard| self.rouse(wildcard));
+        woken.iter().for_each(|wildcard| self.wake_consumers(wildcard));
     }
 
     /// Any queue of a group's subscriptions may have something for it.
-    pub(super) fn hint_group(&mut self, group: &str) {
+    pub(super) fn mark_group_ready(&mut self, group: &str) {
         for consumer in self.clients_of(group) {
-            if let Some(Subscriber { queues, hints, .. }) = self.subscribers.get_mut(&consumer) {
-                hints.add_all(queues.iter().filter(|queue| !is_wildcard(queue)).cloned().collect());
-                self.roused.insert(consumer);
+            if let Some(Subscriber { queues, ready_queues, .. }) = self.subscribers.get_mut(&consumer) {
+                ready_queues.add_all(queues.iter().filter(|queue| !is_wildcard(queue)).cloned().collect());
+                self.woken_consumers.insert(consumer);
             }
         }
-        self.unlisted.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
+        self.wildcards_to_list.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
     }
 
     /// The queues that a wildcard stands for were listed.
-    pub(super) fn listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
-        if let Some(hints) = self.wildcards.get_mut(wildcard) {
-            hints.add_all(queues);
-            self.rouse(wildcard);
+    pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
+        if let Some(ready_queues) = self.wildcards.get_mut(wildcard) {
+            ready_queues.add_all(queues);
+            self.wake_consumers(wildcard);
         }
     }
 
     /// Forgets silent clients and wildcards without clients, and follows deferred hints again.
-    pub(super) fn housekeeping(&mut self, is_silent: impl Fn(&Subscriber) -> bool) {
-        let silent = self.subscribers.iter().filter(|(_, subscriber)| is_silent(subscriber));
-        for consumer in silent.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {
+    pub(super) fn housekeeping(&mut self, is_expired: impl Fn(&Subscriber) -> bool) {
+        let expired = self.subscribers.iter().filter(|(_, subscriber)| is_expired(subscriber));
+        for consumer in expired.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {
             self.remove_all(&consumer);
         }
         for (consumer, subscriber) in &mut self.subscribers {
-            if subscriber.hints.resume() {
-                self.roused.insert(consumer.clone());
+            if subscriber.ready_queues.resume() {
+                self.woken_consumers.insert(consumer.clone());
             }
         }
-        for (wildcard, mut hints) in std::mem::take(&mut self.wildcards) {
-            if hints.resume() {
-                self.rouse(&wildcard);
+        for (wildcard, mut ready_queues) in std::mem::take(&mut self.wildcards) {
+            if ready_queues.resume() {
+                self.wake_consumers(&wildcard);
             }
-            if !self.holders(&wildcard.topic, Some(&wildcard.group)).is_empty() {
-                self.wildcards.insert(wildcard, hints);
+            if !self.direct_subscribers(&wildcard.topic, Some(&wildcard.group)).is_empty() {
+                self.wildcards.insert(wildcard, ready_queues);
             }
         }
     }
 
-    fn rouse(&mut self, wildcard: &TopicGroup) {
-        let holders = self.holders(&wildcard.topic, Some(&wildcard.group));
-        self.roused.extend(holders.into_iter().map(|(consumer, _)| consumer));
+    fn wake_consumers(&mut self, wildcard: &TopicGroup) {
+        let direct_subscribers = self.direct_subscribers(&wildcard.topic, Some(&wildcard.group));
+        self.woken_consumers.extend(direct_subscribers.into_iter().map(|(consumer, _)| consumer));
     }
 }

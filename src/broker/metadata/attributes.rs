@@ -8,14 +8,14 @@ use crate::broker::error::Error;
 pub type Attributes = BTreeMap<String, String>;
 
 /// What an attribute may be.
-struct Known {
+struct AttributeSpec {
     name: &'static str,
     /// Whether it may change after the topic was created.
     changeable: bool,
-    values: Values,
+    values: AllowedValues,
 }
 
-enum Values {
+enum AllowedValues {
     /// One of these; values that Java knows and this broker does not serve are refused as well, with the second list.
     OneOf(&'static [&'static str], &'static [&'static str]),
     /// A number from the first to the second.
@@ -25,33 +25,33 @@ enum Values {
 }
 
 /// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored.
-const OF_TOPICS: &[Known] = &[
-    Known { name: "queue.type", changeable: false, values: Values::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
-    Known { name: "cleanup.policy", changeable: false, values: Values::OneOf(&["DELETE"], &["COMPACTION"]) },
-    Known {
+const TOPIC_ATTRIBUTES: &[AttributeSpec] = &[
+    AttributeSpec { name: "queue.type", changeable: false, values: AllowedValues::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
+    AttributeSpec { name: "cleanup.policy", changeable: false, values: AllowedValues::OneOf(&["DELETE"], &["COMPACTION"]) },
+    AttributeSpec {
         name: "message.type",
         changeable: true,
-        values: Values::OneOf(
+        values: AllowedValues::OneOf(
             &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED"],
             &[],
         ),
     },
-    Known { name: "reserve.time", changeable: true, values: Values::Number(-1, i64::MAX) },
-    Known { name: "lite.topic.expiration", changeable: true, values: Values::Number(-1, 43_200) },
+    AttributeSpec { name: "reserve.time", changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
+    AttributeSpec { name: "lite.topic.expiration", changeable: true, values: AllowedValues::Number(-1, 43_200) },
 ];
 
-const SWITCH: Values = Values::OneOf(&["true", "false"], &[]);
+const BOOLEAN: AllowedValues = AllowedValues::OneOf(&["true", "false"], &[]);
 
 /// `SubscriptionGroupAttributes.ALL`.
-const OF_GROUPS: &[Known] = &[
-    Known { name: "priority.factor", changeable: true, values: Values::Number(0, 100) },
-    Known { name: "lite.bind.topic", changeable: true, values: Values::Text },
-    Known { name: "lite.sub.model", changeable: true, values: Values::OneOf(&["Shared", "Exclusive"], &[]) },
-    Known { name: "lite.sub.reset.offset.exclusive", changeable: true, values: SWITCH },
-    Known { name: "lite.sub.reset.offset.unsubscribe", changeable: true, values: SWITCH },
-    Known { name: "lite.sub.client.quota", changeable: true, values: Values::Number(-1, i64::MAX) },
-    Known { name: "lite.sub.client.max.event.cnt", changeable: true, values: Values::Number(10, i64::MAX) },
-    Known { name: "lite.sub.wildcard", changeable: true, values: Values::Text },
+const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
+    AttributeSpec { name: "priority.factor", changeable: true, values: AllowedValues::Number(0, 100) },
+    AttributeSpec { name: "lite.bind.topic", changeable: true, values: AllowedValues::Text },
+    AttributeSpec { name: "lite.sub.model", changeable: true, values: AllowedValues::OneOf(&["Shared", "Exclusive"], &[]) },
+    AttributeSpec { name: "lite.sub.reset.offset.exclusive", changeable: true, values: BOOLEAN },
+    AttributeSpec { name: "lite.sub.reset.offset.unsubscribe", changeable: true, values: BOOLEAN },
+    AttributeSpec { name: "lite.sub.client.quota", changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
+    AttributeSpec { name: "lite.sub.client.max.event.cnt", changeable: true, values: AllowedValues::Number(10, i64::MAX) },
+    AttributeSpec { name: "lite.sub.wildcard", changeable: true, values: AllowedValues::Text },
 ];
 
 /// Reads `+name=value,-name` into changes, each name with its sign.
@@ -78,40 +78,40 @@ pub fn parse(text: &str) -> Result<Attributes, Error> {
 /// # Errors
 /// An unknown attribute, a value it cannot have, or a change it does not allow.
 pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
-    apply(OF_TOPICS, current, changes)
+    apply(TOPIC_ATTRIBUTES, current, changes)
 }
 
 /// The same for a group.
 pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
-    apply(OF_GROUPS, current, changes)
+    apply(GROUP_ATTRIBUTES, current, changes)
 }
 
-fn apply(table: &[Known], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+fn apply(table: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
-    for (signed, value) in changes {
-        let (add, name) = match (signed.strip_prefix('+'), signed.strip_prefix('-')) {
+    for (signed_name, value) in changes {
+        let (add, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
             (Some(name), _) => (true, name),
             (None, Some(name)) => (false, name),
             // A configuration copied from a broker comes as it stands there, without signs.
-            (None, None) if altered.get(signed) == Some(value) => continue,
-            (None, None) => return Err(failed(format!("wrong format key: {signed}, expected a sign before it"))),
+            (None, None) if altered.get(signed_name) == Some(value) => continue,
+            (None, None) => return Err(failed(format!("wrong format key: {signed_name}, expected a sign before it"))),
         };
         if changes.contains_key(&format!("{}{name}", if add { '-' } else { '+' })) {
             return Err(failed(format!("alter duplication key. key: {name}")));
         }
-        let known = table.iter().find(|known| known.name == name);
-        let known = known.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
+        let spec = table.iter().find(|spec| spec.name == name);
+        let spec = spec.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
         if !add && current.is_none() {
             return Err(failed(format!("only add attribute is supported while creating topic. key: {name}")));
         }
         if !add && !altered.contains_key(name) {
             return Err(failed(format!("attempt to delete a nonexistent key: {name}")));
         }
-        if current.is_some() && !known.changeable {
+        if current.is_some() && !spec.changeable {
             return Err(failed(format!("attempt to update an unchangeable attribute. key: {name}")));
         }
         if add {
-            check(known, value)?;
+            check(spec, value)?;
             altered.insert(name.to_owned(), value.clone());
         } else {
             altered.remove(name);
@@ -120,17 +120,17 @@ fn apply(table: &[Known], current: Option<&Attributes>, changes: &Attributes) ->
     Ok(altered)
 }
 
-fn check(known: &Known, value: &str) -> Result<(), Error> {
-    let name = known.name;
-    match known.values {
-        Values::OneOf(served, _) if served.contains(&value) => Ok(()),
-        Values::OneOf(_, refused) if refused.contains(&value) => {
+fn check(spec: &AttributeSpec, value: &str) -> Result<(), Error> {
+    let name = spec.name;
+    match spec.values {
+        AllowedValues::OneOf(supported, _) if supported.contains(&value) => Ok(()),
+        AllowedValues::OneOf(_, unsupported) if unsupported.contains(&value) => {
             Err(Error::InvalidParameter { reason: format!("{name}={value} is not supported by this broker") })
         }
-        Values::OneOf(served, _) => Err(failed(format!("value {value:?} of {name} is not in set: {served:?}"))),
-        Values::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => Ok(()),
-        Values::Number(min, max) => Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})"))),
-        Values::Text => Ok(()),
+        AllowedValues::OneOf(supported, _) => Err(failed(format!("value {value:?} of {name} is not in set: {supported:?}"))),
+        AllowedValues::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => Ok(()),
+        AllowedValues::Number(min, max) => Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})"))),
+        AllowedValues::Text => Ok(()),
     }
 }
 
@@ -144,18 +144,18 @@ mod tests {
 
     /// Applies changes to attributes written as `name=value,...`, or to a topic that is not there yet.
     fn check(current: Option<&str>, changes: &str, expected: Result<&str, &str>) {
-        let plain = |text: &str| -> Attributes {
+        let to_attributes = |text: &str| -> Attributes {
             let pairs = text.split(',').filter_map(|part| part.split_once('='));
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
-        let current = current.map(plain);
-        let got = parse(changes).and_then(|changes| alter(current.as_ref(), &changes));
-        let got = got.map_err(|error| format!("{} {error}", error.code()));
-        assert_eq!(got, expected.map(plain).map_err(str::to_owned), "{changes}");
+        let current = current.map(to_attributes);
+        let actual = parse(changes).and_then(|changes| alter(current.as_ref(), &changes));
+        let actual = actual.map_err(|error| format!("{} {error}", error.code()));
+        assert_eq!(actual, expected.map(to_attributes).map_err(str::to_owned), "{changes}");
     }
 
     #[test]
-    fn a_new_topic_takes_what_is_known() {
+    fn new_topic_accepts_only_known_attributes() {
         check(None, "", Ok(""));
         check(None, "+message.type=FIFO,+queue.type=SimpleCQ", Ok("message.type=FIFO,queue.type=SimpleCQ"));
         check(None, "-message.type", Err("1 only add attribute is supported while creating topic. key: message.type"));
@@ -184,12 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_changes_what_is_changeable() {
-        let now = Some("message.type=FIFO,queue.type=SimpleCQ");
-        check(now, "+message.type=DELAY", Ok("message.type=DELAY,queue.type=SimpleCQ"));
-        check(now, "-message.type", Ok("queue.type=SimpleCQ"));
-        check(now, "-reserve.time", Err("1 attempt to delete a nonexistent key: reserve.time"));
-        check(now, "+queue.type=SimpleCQ", Err("1 attempt to update an unchangeable attribute. key: queue.type"));
-        check(now, "+message.type=DELAY,-message.type", Err("1 alter duplication key. key: message.type"));
+    fn existing_topic_allows_only_changeable_attributes() {
+        let current = Some("message.type=FIFO,queue.type=SimpleCQ");
+        check(current, "+message.type=DELAY", Ok("message.type=DELAY,queue.type=SimpleCQ"));
+        check(current, "-message.type", Ok("queue.type=SimpleCQ"));
+        check(current, "-reserve.time", Err("1 attempt to delete a nonexistent key: reserve.time"));
+        check(current, "+queue.type=SimpleCQ", Err("1 attempt to update an unchangeable attribute. key: queue.type"));
+        check(current, "+message.type=DELAY,-message.type", Err("1 alter duplication key. key: message.type"));
     }
 }

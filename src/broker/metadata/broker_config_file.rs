@@ -28,26 +28,26 @@ pub struct ConfigFileWrites {
     /// Answered when the write under way has ended.
     waiting: Vec<RequestId>,
     /// Answered when the write after it has ended.
-    next: Vec<RequestId>,
+    waiting_for_next_write: Vec<RequestId>,
 }
 
 impl ConfigFileWrites {
     /// Takes the changes of one request and answers it: at once when none belongs into the file.
-    pub fn updated(&mut self, to: RequestId, changes: Vec<Change>, effects: &mut dyn Effects<MetadataEffect>) {
+    pub fn on_update(&mut self, to: RequestId, changes: Vec<Change>, effects: &mut dyn Effects<MetadataEffect>) {
         for change in changes.into_iter().filter(|change| change.file.is_some()) {
-            self.unsaved.retain(|known| known.key != change.key);
+            self.unsaved.retain(|pending| pending.key != change.key);
             self.unsaved.push(change);
         }
         if self.unsaved.is_empty() {
             effects.push(MetadataEffect::Reply { to, response: ok() });
         } else {
-            self.next.push(to);
-            self.write(effects);
+            self.waiting_for_next_write.push(to);
+            self.start_write(effects);
         }
     }
 
     /// A write has ended.
-    pub fn written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
+    pub fn on_written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
         let written = self.writing.take().unwrap_or_default();
         let response = match result {
             Ok(()) => {
@@ -61,16 +61,16 @@ impl ConfigFileWrites {
         };
         let waiting = std::mem::take(&mut self.waiting);
         effects.extend(waiting.into_iter().map(|to| MetadataEffect::Reply { to, response: response.clone() }));
-        if !self.next.is_empty() {
-            self.write(effects);
+        if !self.waiting_for_next_write.is_empty() {
+            self.start_write(effects);
         }
     }
 
-    fn write(&mut self, effects: &mut dyn Effects<MetadataEffect>) {
+    fn start_write(&mut self, effects: &mut dyn Effects<MetadataEffect>) {
         if self.writing.is_some() {
             return;
         }
-        self.waiting = std::mem::take(&mut self.next);
+        self.waiting = std::mem::take(&mut self.waiting_for_next_write);
         let Some(path) = self.path() else {
             // What the last write took up was all there was.
             effects.extend(self.waiting.drain(..).map(|to| MetadataEffect::Reply { to, response: ok() }));
@@ -95,40 +95,40 @@ mod tests {
     }
 
     /// Answers (number, code) and writes (keys with values) among the actions.
-    fn check(actions: &mut Vec<Action>, answers: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
-        let mut got = (Vec::new(), Vec::new());
+    fn check(actions: &mut Vec<Action>, responses: &[(u64, i32)], writes: &[&[(&str, &str)]]) {
+        let mut actual = (Vec::new(), Vec::new());
         for action in actions.drain(..) {
             match action {
-                Action::Reply { to, response } => got.0.push((to.0, response.code)),
+                Action::Reply { to, response } => actual.0.push((to.0, response.code)),
                 Action::RewriteConfig { changes, .. } => {
-                    got.1.push(changes.into_iter().map(|change| (change.key, change.to)).collect::<Vec<_>>());
+                    actual.1.push(changes.into_iter().map(|change| (change.key, change.to)).collect::<Vec<_>>());
                 }
                 other => panic!("{other:?}"),
             }
         }
         let writes: Vec<Vec<_>> =
             writes.iter().map(|write| write.iter().map(|(key, to)| (*key, (*to).to_owned())).collect()).collect();
-        assert_eq!(got.0, answers);
-        assert_eq!(format!("{:?}", got.1), format!("{writes:?}"));
+        assert_eq!(actual.0, responses);
+        assert_eq!(format!("{:?}", actual.1), format!("{writes:?}"));
     }
 
     #[test]
-    fn writes_do_not_overtake_each_other_and_failures_are_made_good() {
+    fn writes_are_serialized_and_failed_changes_are_retried() {
         let (mut file, mut actions) = (ConfigFileWrites::default(), Vec::<Action>::new());
-        file.updated(RequestId(1), vec![change("a", "1")], &mut actions);
-        file.updated(RequestId(2), vec![change("b", "1")], &mut actions);
-        file.updated(RequestId(3), vec![change("a", "2")], &mut actions);
+        file.on_update(RequestId(1), vec![change("a", "1")], &mut actions);
+        file.on_update(RequestId(2), vec![change("b", "1")], &mut actions);
+        file.on_update(RequestId(3), vec![change("a", "2")], &mut actions);
         check(&mut actions, &[], &[&[("a", "1")]]);
-        file.written(Ok(()), &mut actions);
+        file.on_written(Ok(()), &mut actions);
         check(&mut actions, &[(1, 0)], &[&[("b", "1"), ("a", "2")]]);
-        file.written(Err("full".to_owned()), &mut actions);
+        file.on_written(Err("full".to_owned()), &mut actions);
         check(&mut actions, &[(2, 1), (3, 1)], &[]);
-        file.updated(RequestId(4), Vec::new(), &mut actions);
+        file.on_update(RequestId(4), Vec::new(), &mut actions);
         check(&mut actions, &[], &[&[("b", "1"), ("a", "2")]]);
-        file.updated(RequestId(5), Vec::new(), &mut actions);
-        file.written(Ok(()), &mut actions);
+        file.on_update(RequestId(5), Vec::new(), &mut actions);
+        file.on_written(Ok(()), &mut actions);
         check(&mut actions, &[(4, 0), (5, 0)], &[]);
-        file.updated(RequestId(6), vec![Change { file: None, ..change("a", "3") }], &mut actions);
+        file.on_update(RequestId(6), vec![Change { file: None, ..change("a", "3") }], &mut actions);
         check(&mut actions, &[(6, 0)], &[]);
     }
 }

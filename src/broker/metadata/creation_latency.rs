@@ -15,7 +15,7 @@ pub const CREATION_MILLIS_BOUNDS: [u64; 5] = [10, 100, 1_000, 3_000, 5_000];
 
 /// What was to be made or changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Creation {
+pub enum CreationKind {
     /// One topic (17) or a list of them (18).
     Topic {
         /// Whether it is one of the system's, which is refused; never for a list, as in Java.
@@ -27,14 +27,14 @@ pub enum Creation {
 
 /// How long requests of one kind took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CreationTimes {
+pub struct CreationHistogram {
     /// Requests in each bucket of [`CREATION_MILLIS_BOUNDS`] and above, not cumulated.
     pub buckets: [u64; CREATION_MILLIS_BOUNDS.len() + 1],
     /// Sum in milliseconds.
     pub sum_millis: u64,
 }
 
-impl CreationTimes {
+impl CreationHistogram {
     fn add(&mut self, millis: u64) {
         self.buckets[CREATION_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
         self.sum_millis += millis;
@@ -43,33 +43,33 @@ impl CreationTimes {
 
 /// The times of all of them, and who still waits.
 #[derive(Debug, Default)]
-pub struct Creations {
+pub struct CreationLatency {
     /// No more than requests in flight.
-    asked: BTreeMap<RequestId, (Creation, Moment)>,
-    times: BTreeMap<(Creation, bool), CreationTimes>,
+    on_request: BTreeMap<RequestId, (CreationKind, Moment)>,
+    times: BTreeMap<(CreationKind, bool), CreationHistogram>,
 }
 
-impl Creations {
+impl CreationLatency {
     /// A request came.
-    pub fn asked(&mut self, now: Moment, to: RequestId, creation: Creation) {
-        self.asked.insert(to, (creation, now));
+    pub fn on_request(&mut self, now: Moment, to: RequestId, creation: CreationKind) {
+        self.on_request.insert(to, (creation, now));
     }
 
     /// Looks for answers to those requests.
-    pub fn answered<'a>(&mut self, now: Moment, responses: impl Iterator<Item = (&'a RequestId, &'a Command)>) {
-        if self.asked.is_empty() {
+    pub fn on_responses<'a>(&mut self, now: Moment, responses: impl Iterator<Item = (&'a RequestId, &'a Command)>) {
+        if self.on_request.is_empty() {
             return;
         }
         for (to, response) in responses {
-            if let Some((creation, since)) = self.asked.remove(to) {
+            if let Some((creation, started_at)) = self.on_request.remove(to) {
                 let times = self.times.entry((creation, response.code == response::SUCCESS)).or_default();
-                times.add(now.since(since).max(0).unsigned_abs());
+                times.add(now.since(started_at).max(0).unsigned_abs());
             }
         }
     }
 
     /// The times so far: what, whether it succeeded, how long.
-    pub fn times(&self) -> impl Iterator<Item = (Creation, bool, CreationTimes)> {
+    pub fn times(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
         self.times.iter().map(|((creation, succeeded), times)| (*creation, *succeeded, *times))
     }
 }

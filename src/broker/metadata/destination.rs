@@ -10,12 +10,12 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 
 /// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/tombstones.rs`).
 #[derive(Debug, Default)]
-pub struct NewTombstones {
+pub struct PendingTombstones {
     /// The end of each one's record; none until it is written.
     ends: BTreeMap<Arc<str>, Option<PhysicalOffset>>,
 }
 
-impl NewTombstones {
+impl PendingTombstones {
     /// A tombstone is about to be appended.
     pub fn begin(&mut self, turn: &Turn, topic: Arc<str>) {
         self.ends.retain(|_, end| end.is_none_or(|end| turn.view.dispatched() < end));
@@ -23,13 +23,13 @@ impl NewTombstones {
     }
 
     /// It is in the log up to `end`. After a failed append `end` is the end of the log.
-    pub fn appended(&mut self, topic: Arc<str>, end: PhysicalOffset) {
+    pub fn on_appended(&mut self, topic: Arc<str>, end: PhysicalOffset) {
         self.ends.insert(topic, Some(end));
     }
 
     /// The end of the newest one.
     #[must_use]
-    pub fn end(&self) -> PhysicalOffset {
+    pub fn latest_end(&self) -> PhysicalOffset {
         self.ends.values().flatten().max().copied().unwrap_or_default()
     }
 
@@ -46,14 +46,14 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`Error::Busy`] while a deletion is not confirmed.
-    pub fn destination(
+    pub fn destination_queue(
         &self,
         turn: &Turn,
         topic: &str,
         queue: QueueId,
         position: PhysicalOffset,
     ) -> Result<Option<QueueId>, Error> {
-        self.check_open(turn, topic)?;
+        self.check_not_being_deleted(turn, topic)?;
         match turn.view.is_deleted_after(topic, position) {
             Some(true) => Ok(None),
             Some(false) if !self.tombstones.is_pending(turn, topic, position) => {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::table::{History, Table};
-use super::undo_log::Step;
+use super::table::{VersionState, Table};
+use super::undo_log::EntryChange;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use crate::protocol::ids::Millis;
@@ -33,7 +33,7 @@ pub struct Groups {
     table: BTreeMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
     /// Topics a group may not read, kept as Java keeps them: group -> topic -> bits.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
-    history: History<GroupEntry>,
+    history: VersionState<GroupEntry>,
 }
 
 /// All that a table holds of a group.
@@ -60,7 +60,7 @@ impl Groups {
     ///
     /// # Errors
     /// When it is not such JSON.
-    pub fn check(content: &[u8]) -> Result<(), json::JsonError> {
+    pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<GroupsFile>(content).map(drop)
     }
 
@@ -71,7 +71,7 @@ impl Groups {
     pub fn load(content: Option<&[u8]>, now: Millis) -> Result<Groups, json::JsonError> {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let mut groups =
-            Groups { history: History::of(file.data_version), forbidden: file.forbidden_table, ..Groups::default() };
+            Groups { history: VersionState::with_version(file.data_version), forbidden: file.forbidden_table, ..Groups::default() };
         for (name, mut group) in file.subscription_group_table {
             group.group_name.clone_from(&name);
             groups.table.insert(name.into(), Arc::new(group));
@@ -84,7 +84,7 @@ impl Groups {
                     SubscriptionGroupConfig {
                         consume_broadcast_enable: broadcast
                             || SubscriptionGroupConfig::default().consume_broadcast_enable,
-                        ..named(name)
+                        ..default_config(name)
                     },
                 );
             }
@@ -98,9 +98,9 @@ impl Groups {
         let mut table = SubscriptionGroupTable {
             data_version: self.history.version,
             forbidden_table: self.forbidden.clone(),
-            subscription_group_table: self.plain_table(),
+            subscription_group_table: self.config_table(),
         };
-        for Step { name, before, .. } in self.history.journal.unsettled() {
+        for EntryChange { name, before, .. } in self.history.undo_log.uncommitted() {
             let name = name.to_string();
             table.forbidden_table.remove(&name);
             match before {
@@ -116,7 +116,7 @@ impl Groups {
         table
     }
 
-    fn plain_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
+    fn config_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
         self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
     }
 
@@ -138,7 +138,7 @@ impl Groups {
             if !allowed || topic_name::check_group(name).is_err() || self.table.len() >= GROUPS_MAX {
                 return None;
             }
-            self.put(now, named(name));
+            self.put(now, default_config(name));
         }
         self.get(name).map(|(name, group)| (Arc::clone(name), Arc::clone(group)))
     }
@@ -151,58 +151,58 @@ impl Groups {
         }
         let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
         let usable = allowed && topic_name::check_group(name).is_ok();
-        usable.then(|| (name.into(), Arc::new(named(name))))
+        usable.then(|| (name.into(), Arc::new(default_config(name))))
     }
 
     /// Takes the table of the master over and returns the groups that are there no more. A table without groups, which no
     /// broker has, changes nothing.
-    pub fn adopt(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
+    pub fn adopt_from_master(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {
             return Vec::new();
         }
-        let gone = self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
-        let named = |(name, mut group): (String, SubscriptionGroupConfig)| {
+        let removed = self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
+        let to_entry = |(name, mut group): (String, SubscriptionGroupConfig)| {
             group.group_name.clone_from(&name);
             (Arc::from(name), Arc::new(group))
         };
-        self.table = subscription_group_table.into_iter().map(named).collect();
+        self.table = subscription_group_table.into_iter().map(to_entry).collect();
         self.forbidden = forbidden_table;
         self.history.version = data_version;
-        self.history.changes.mark();
-        gone
+        self.history.changes.record_change();
+        removed
     }
 
     /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many groups differ.
-    pub fn raise(&mut self, slave: SubscriptionGroupTable) -> usize {
+    pub fn restore_from_slave(&mut self, slave: SubscriptionGroupTable) -> usize {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
         let insert = |name, group| self.table.insert(name, group);
-        let raised =
-            self.history.raise((data_version, subscription_group_table), |group| &mut group.group_name, insert);
-        if raised.is_some() {
+        let restored =
+            self.history.restore_from_slave((data_version, subscription_group_table), |group| &mut group.group_name, insert);
+        if restored.is_some() {
             self.forbidden.extend(forbidden_table);
         }
-        raised.unwrap_or(0)
+        restored.unwrap_or(0)
     }
 
     /// Whether there is one besides those that every broker has.
     #[must_use]
-    pub fn has_own(&self) -> bool {
+    pub fn has_user_groups(&self) -> bool {
         self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name))
     }
 
     /// Creates or replaces a group.
     pub fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
-        let is_known = self.table.get(group.group_name.as_str()).is_some_and(|old| **old == group);
-        if is_known && !self.history.journal.is_kept() {
+        let is_unchanged = self.table.get(group.group_name.as_str()).is_some_and(|old| **old == group);
+        if is_unchanged && !self.history.undo_log.is_enabled() {
             return;
         }
         let name: Arc<str> = group.group_name.as_str().into();
         let before = self.entry(&name);
         self.table.insert(Arc::clone(&name), Arc::new(group));
-        self.begin(name, before);
-        if !is_known {
-            self.changed(now);
+        self.record_change(name, before);
+        if !is_unchanged {
+            self.mark_changed(now);
         }
     }
 
@@ -213,9 +213,9 @@ impl Groups {
         if removed {
             self.forbidden.remove(name);
         }
-        self.begin(name.into(), before);
+        self.record_change(name.into(), before);
         if removed {
-            self.changed(now);
+            self.mark_changed(now);
         }
         removed
     }
@@ -228,8 +228,8 @@ impl Groups {
 
     /// Forbids a group to read a topic, or allows it again.
     pub fn forbid_reading(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
-        let is_known = self.is_reading_forbidden(group, topic) == forbidden;
-        if is_known && !self.history.journal.is_kept() {
+        let is_unchanged = self.is_reading_forbidden(group, topic) == forbidden;
+        if is_unchanged && !self.history.undo_log.is_enabled() {
             return;
         }
         let before = self.entry(group);
@@ -242,9 +242,9 @@ impl Groups {
         if topics.is_empty() {
             self.forbidden.remove(group);
         }
-        self.begin(group.into(), before);
-        if !is_known {
-            self.changed(now);
+        self.record_change(group.into(), before);
+        if !is_unchanged {
+            self.mark_changed(now);
         }
     }
 
@@ -270,10 +270,10 @@ impl Groups {
         Some(GroupEntry { config, forbidden: self.forbidden.get(name).cloned().unwrap_or_default() })
     }
 
-    fn begin(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
-        if self.history.journal.is_kept() {
+    fn record_change(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
+        if self.history.undo_log.is_enabled() {
             let after = self.entry(&name);
-            self.history.journal.begin(Step { name, before, after });
+            self.history.undo_log.record(EntryChange { name, before, after });
         }
     }
 }
@@ -281,17 +281,17 @@ impl Groups {
 impl Table for Groups {
     type Entry = GroupEntry;
 
-    fn history(&self) -> &History<GroupEntry> {
+    fn version_state(&self) -> &VersionState<GroupEntry> {
         &self.history
     }
 
-    fn history_mut(&mut self) -> &mut History<GroupEntry> {
+    fn version_state_mut(&mut self) -> &mut VersionState<GroupEntry> {
         &mut self.history
     }
 
-    fn changed(&mut self, now: Millis) {
+    fn mark_changed(&mut self, now: Millis) {
         self.history.version.next(now, self.history.version.state_version);
-        self.history.changes.mark_if(!self.history.journal.is_kept());
+        self.history.changes.record_change_if(!self.history.undo_log.is_enabled());
     }
 
     fn to_json(&self) -> Vec<u8> {
@@ -315,6 +315,6 @@ impl Table for Groups {
     }
 }
 
-fn named(name: &str) -> SubscriptionGroupConfig {
+fn default_config(name: &str) -> SubscriptionGroupConfig {
     SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() }
 }

@@ -34,14 +34,14 @@ impl Catalogue {
     ///
     /// # Errors
     /// When there is none.
-    pub fn group_in_use(&mut self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+    pub fn require_group(&mut self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
         self.find_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
     /// A group, made when that is allowed. A slave makes none: it treats one that it does not know as it would be made.
     pub fn find_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         let auto_create = turn.config.topics.auto_create_group;
-        match turn.is_slave() || self.tables.is_full() {
+        match turn.is_slave() || self.uncommitted.is_full() {
             true => self.groups.find_or_default(name, auto_create),
             false => self.groups.find_or_create(turn.time.wall, name, auto_create),
         }
@@ -52,16 +52,16 @@ impl Catalogue {
     /// # Errors
     /// When it is being deleted, or there is no room for it.
     pub fn dead_letter_topic(&mut self, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
-        self.check_open(turn, &topic_name::dlq_topic(group))?;
-        self.topics.ensure_dead_letter(turn.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
+        self.check_not_being_deleted(turn, &topic_name::dlq_topic(group))?;
+        self.topics.get_or_create_dead_letter(turn.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
     }
 
     /// Refuses what would need a topic whose deletion is not through yet.
     ///
     /// # Errors
     /// [`Error::Busy`].
-    pub fn check_open(&self, turn: &Turn, topic: &str) -> Result<(), Error> {
-        match self.is_closed(turn, topic) {
+    pub fn check_not_being_deleted(&self, turn: &Turn, topic: &str) -> Result<(), Error> {
+        match self.is_being_deleted(turn, topic) {
             true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),
             false => Ok(()),
         }
@@ -69,9 +69,9 @@ impl Catalogue {
 
     /// Whether the deletion of a topic is not through yet.
     #[must_use]
-    pub fn is_closed(&self, turn: &Turn, topic: &str) -> bool {
-        let closed = &self.tables.closed;
-        !closed.is_empty() && closed.get(topic).is_some_and(|until| turn.view.dispatched() < *until)
+    pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
+        let being_deleted = &self.uncommitted.being_deleted;
+        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|until| turn.view.dispatched() < *until)
     }
 
     /// Whether the topic is one the broker or its cluster keeps for itself (`TopicValidator.isSystemTopic`).

@@ -33,11 +33,11 @@ pub mod undo_log;
 
 use std::path::PathBuf;
 
-use creation_latency::Creations;
-use destination::NewTombstones;
+use creation_latency::CreationLatency;
+use destination::PendingTombstones;
 use groups::Groups;
 use topics::Topics;
-use uncommitted::Tables;
+use uncommitted::UncommittedChanges;
 
 use crate::broker::engine::request::RequestId;
 use crate::config::Change;
@@ -51,11 +51,11 @@ pub struct Catalogue {
     /// `subscriptionGroup.json`.
     pub groups: Groups,
     /// Changes on their way through the log of a DLedger group.
-    pub tables: Tables,
+    pub uncommitted: UncommittedChanges,
     /// Changes that administrators have asked for.
-    pub creations: Creations,
+    pub creation_latency: CreationLatency,
     /// Deletions of topics on their way through the log.
-    pub tombstones: NewTombstones,
+    pub tombstones: PendingTombstones,
 }
 
 /// What the writers of the metadata and configuration files ask the broker to do.

@@ -20,61 +20,61 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The files' writes.
 #[derive(Debug, Default)]
 pub struct Persistence {
-    files: BTreeMap<ConfigFile, Writing>,
+    files: BTreeMap<ConfigFile, WriteState>,
     /// When the offsets of consumers were written last.
-    pub offsets_saved: Moment,
+    pub offsets_saved_at: Moment,
     /// When those of delay levels were.
-    pub delays_saved: Moment,
+    pub delays_saved_at: Moment,
     /// A write has failed: none before then.
     pub retry_at: Option<Moment>,
 }
 
 #[derive(Debug, Default)]
-struct Writing {
-    busy: bool,
+struct WriteState {
+    in_progress: bool,
     /// The content under way failed or is outdated: write once more.
-    again: bool,
+    needs_retry: bool,
     /// Answered when the write under way has ended.
     waiting: Vec<(RequestId, Command)>,
     /// Answered when the write after it has ended.
-    next: Vec<(RequestId, Command)>,
+    waiting_for_next_write: Vec<(RequestId, Command)>,
 }
 
 impl Persistence {
     /// Nothing is being written.
     #[must_use]
     pub fn new(now: Moment) -> Persistence {
-        Persistence { offsets_saved: now, delays_saved: now, ..Persistence::default() }
+        Persistence { offsets_saved_at: now, delays_saved_at: now, ..Persistence::default() }
     }
 
     /// Changed consumer offsets are written now instead of after their interval.
     pub fn save_offsets_now(&mut self, now: Moment, config: &Broker) {
-        self.offsets_saved = now.plus(-millis(config.consumer_offset_flush_interval));
+        self.offsets_saved_at = now.plus(-millis(config.consumer_offset_flush_interval));
     }
 
     /// Answers a request when the file's next write is on disk.
-    pub fn answer_after(&mut self, file: ConfigFile, to: RequestId, response: Command) {
-        self.files.entry(file).or_default().next.push((to, response));
+    pub fn respond_after_next_write(&mut self, file: ConfigFile, to: RequestId, response: Command) {
+        self.files.entry(file).or_default().waiting_for_next_write.push((to, response));
     }
 
     /// Answers a request when every change of the file so far is on disk; gives the answer back when it is already. `dirty` says
     /// whether there are changes that no write has taken up yet. No write is made for this, so requests that change nothing
     /// cost none. While writes fail nothing waits for them: the failure is in the log, and messages are not its hostages.
-    pub fn answer_when_saved(
+    pub fn respond_when_saved(
         &mut self,
         file: ConfigFile,
         dirty: bool,
         to: RequestId,
         response: Command,
     ) -> Option<Command> {
-        let writing = self.files.entry(file).or_default();
-        if writing.again {
+        let state = self.files.entry(file).or_default();
+        if state.needs_retry {
             return Some(response);
         }
         if dirty {
-            writing.next.push((to, response));
-        } else if writing.busy {
-            writing.waiting.push((to, response));
+            state.waiting_for_next_write.push((to, response));
+        } else if state.in_progress {
+            state.waiting.push((to, response));
         } else {
             return Some(response);
         }
@@ -84,23 +84,23 @@ impl Persistence {
     /// Whether a write of the file is under way, or is to be tried again.
     #[must_use]
     pub fn is_writing(&self, file: ConfigFile) -> bool {
-        self.files.get(&file).is_some_and(|writing| writing.busy || writing.again || !writing.next.is_empty())
+        self.files.get(&file).is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
     }
 
     /// A write has ended.
-    pub fn persisted(
+    pub fn on_persisted(
         &mut self,
         now: Moment,
         file: ConfigFile,
         result: Result<(), String>,
         effects: &mut dyn Effects<MetadataEffect>,
     ) {
-        let writing = self.files.entry(file).or_default();
-        writing.busy = false;
-        let waiting = std::mem::take(&mut writing.waiting);
+        let state = self.files.entry(file).or_default();
+        state.in_progress = false;
+        let waiting = std::mem::take(&mut state.waiting);
         if let Err(reason) = result {
             tracing::error!(file = file.file_name(), reason, "configuration file not written, will be tried again");
-            writing.again = true;
+            state.needs_retry = true;
             self.retry_at = Some(now.plus(RETRY_MILLIS));
             let error = Error::Failed { reason: format!("{} not written: {reason}", file.file_name()) };
             effects
@@ -113,22 +113,22 @@ impl Persistence {
     /// When an offset file is due or a failed write is tried again.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
-        let offsets = offsets_dirty.then(|| self.offsets_saved.plus(millis(config.consumer_offset_flush_interval)));
-        let delays = delays_dirty.then(|| self.delays_saved.plus(millis(config.delay_offset_flush_interval)));
-        let is_awaited = self.files.values().any(|writing| !writing.busy && !writing.next.is_empty());
+        let offsets = offsets_dirty.then(|| self.offsets_saved_at.plus(millis(config.consumer_offset_flush_interval)));
+        let delays = delays_dirty.then(|| self.delays_saved_at.plus(millis(config.delay_offset_flush_interval)));
+        let is_awaited = self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
         let awaited = (is_awaited && self.retry_at.is_none()).then_some(Moment(0));
         [offsets, delays, awaited, self.retry_at].into_iter().flatten().min()
     }
 
     /// Whether a write of the file may start, given that its table changed or not.
-    pub fn start(&mut self, file: ConfigFile, dirty: bool) -> bool {
-        let writing = self.files.entry(file).or_default();
-        if writing.busy || !(dirty || writing.again || !writing.next.is_empty()) {
+    pub fn try_start_write(&mut self, file: ConfigFile, dirty: bool) -> bool {
+        let state = self.files.entry(file).or_default();
+        if state.in_progress || !(dirty || state.needs_retry || !state.waiting_for_next_write.is_empty()) {
             return false;
         }
-        writing.busy = true;
-        writing.again = false;
-        writing.waiting = std::mem::take(&mut writing.next);
+        state.in_progress = true;
+        state.needs_retry = false;
+        state.waiting = std::mem::take(&mut state.waiting_for_next_write);
         true
     }
 }

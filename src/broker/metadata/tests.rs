@@ -5,26 +5,26 @@ use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
 use crate::broker::testing::messages::{bench, bodies, expire_first_file, send, update_topic, wait};
 use crate::broker::testing::{Bench, command, send_fields};
-use crate::broker::transactions::tests::{ACTING, COMMIT, Half, ROUND, asked, end, ids, prepare, resume, word};
+use crate::broker::transactions::tests::{ACTING_MASTER_CONFIG, COMMIT, HalfReceipt, CHECK_INTERVAL, collect_checks, end, ids, prepare, resume, end_request};
 use crate::config::Role;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::protocol::properties::key;
-use crate::store::Patience;
+use crate::store::ReadMode;
 
-fn deletion() -> Command {
+fn delete_topic_request() -> Command {
     command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "")
 }
 
 fn recreate(bench: &mut Bench) {
-    let id = bench.send(deletion());
+    let id = bench.send(delete_topic_request());
     assert_eq!(bench.answer(id).unwrap().code, 0);
     bench.create_topic("t");
 }
 
 /// Sends a delayed message (5 s), a timer (6 s) and a half message with the three characters of `names`.
-fn send_waiting(bench: &mut Bench, names: &str) -> Half {
+fn send_pending_messages(bench: &mut Bench, names: &str) -> HalfReceipt {
     send(bench, "t", &names[..1], &[("DELAY", "2")]);
     send(bench, "t", &names[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
     prepare(bench, &names[2..], &[])
@@ -32,9 +32,9 @@ fn send_waiting(bench: &mut Bench, names: &str) -> Half {
 
 /// A slave that has copied the log of `master`.
 fn slave_of(master: &Bench) -> Bench {
-    let (mut slave, mut at) = (Bench::with(ACTING), PhysicalOffset(0));
+    let (mut slave, mut at) = (Bench::with(ACTING_MASTER_CONFIG), PhysicalOffset(0));
     slave.machine.store.follow_master();
-    while let Some(record) = master.machine.store.view().record_at(at, Patience::MayBlock).unwrap() {
+    while let Some(record) = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap() {
         at = slave.machine.store.append_raw(at, record, slave.now.wall).unwrap();
     }
     slave.pass(0);
@@ -42,22 +42,22 @@ fn slave_of(master: &Bench) -> Bench {
 }
 
 #[test]
-fn a_commit_reaches_a_queue_that_is_still_read() {
+fn transaction_commit_goes_to_a_readable_queue() {
     for restarts in [false, true] {
         let mut bench = bench("");
-        let answer = bench.produce("t", 1, "a", "TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}a");
-        assert_eq!(answer.code, 0);
+        let response = bench.produce("t", 1, "a", "TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}a");
+        assert_eq!(response.code, 0);
         update_topic(&mut bench, "t", &[("readQueueNums", "1"), ("writeQueueNums", "1")]);
         if restarts {
             bench = bench.reopen();
         }
-        let half = Half { id: "a".to_owned(), offset: "0".to_owned(), physical: PhysicalOffset(0) };
+        let half = HalfReceipt { id: "a".to_owned(), offset: "0".to_owned(), physical: PhysicalOffset(0) };
         assert_eq!((end(&mut bench, &half, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
     }
 }
 
 #[test]
-fn transaction_metrics_end_with_their_topic() {
+fn transaction_metrics_are_removed_with_their_topic() {
     let mut bench = bench("");
     let half = prepare(&mut bench, "a", &[]);
     assert_eq!(end(&mut bench, &half, COMMIT), 0);
@@ -65,7 +65,7 @@ fn transaction_metrics_end_with_their_topic() {
         bench.snapshot().transactions.iter().map(|(_, counts)| counts.commits.iter().sum()).collect()
     };
     assert_eq!(commits(&mut bench), [1]);
-    let id = bench.send(deletion());
+    let id = bench.send(delete_topic_request());
     assert_eq!(bench.answer(id).unwrap().code, 0);
     assert!(commits(&mut bench).is_empty());
     bench.create_topic("t");
@@ -73,11 +73,11 @@ fn transaction_metrics_end_with_their_topic() {
 }
 
 #[test]
-fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
+fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
     let promoted: fn(Bench) -> Bench = |master| {
         let mut slave = slave_of(&master);
         assert!(slave.machine.store.lead());
-        slave.machine.core.turn.becomes(Role::AsyncMaster, BrokerId::MASTER);
+        slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
         slave.pass(0);
         slave
     };
@@ -85,13 +85,13 @@ fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
         [("same", (|bench| bench) as fn(_) -> _), ("restarted", Bench::reopen), ("promoted", promoted)]
     {
         let mut master = bench("");
-        let old = send_waiting(&mut master, "abc");
+        let old = send_pending_messages(&mut master, "abc");
         recreate(&mut master);
-        let new = send_waiting(&mut master, "xyz");
+        let new = send_pending_messages(&mut master, "xyz");
         let mut bench = successor(master);
         wait(&mut bench, 7);
         assert_eq!([end(&mut bench, &old, COMMIT), resume(&mut bench, old.physical)], [604, 604], "{name}");
-        assert_eq!(ids(&asked(&mut bench, ROUND)), "z", "{name}");
+        assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "z", "{name}");
         assert_eq!([&old, &new].map(|half| end(&mut bench, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&bench, "t"), "xyz", "{name}");
         assert_eq!(bench.machine.core.transactions.counts()[0].1.open, 0, "{name}");
@@ -99,13 +99,13 @@ fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
 }
 
 #[test]
-fn an_acting_slave_forwards_nothing_of_a_deleted_topic() {
+fn acting_master_forwards_no_messages_of_a_deleted_topic() {
     let mut master = bench("");
-    send_waiting(&mut master, "abc");
+    send_pending_messages(&mut master, "abc");
     recreate(&mut master);
-    send_waiting(&mut master, "xyz");
+    send_pending_messages(&mut master, "xyz");
     let mut slave = slave_of(&master);
-    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut forwarded = Vec::new();
     for _ in 0..40 {
         slave.pass(1_000);
@@ -128,7 +128,7 @@ fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
         prepare(&mut bench, &names[1..], &[]);
     }
     expire_first_file(&mut bench);
-    assert_eq!((ids(&asked(&mut bench, 10_000)), bodies(&bench, "t")), ("z".to_owned(), "y".to_owned()));
+    assert_eq!((ids(&collect_checks(&mut bench, 10_000)), bodies(&bench, "t")), ("z".to_owned(), "y".to_owned()));
 }
 
 #[test]
@@ -152,13 +152,13 @@ fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
 }
 
 #[test]
-fn a_deletion_covers_the_rest_of_its_turn_and_is_answered_after_the_fsync() {
+fn deletion_applies_to_the_rest_of_its_turn_and_responds_after_fsync() {
     let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
-    let half = send_waiting(&mut bench, "abc");
+    let half = send_pending_messages(&mut bench, "abc");
     bench.jobs_run = false;
     let timer = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", "TIMER_DELAY_SEC\u{1}1"), "d");
-    bench.send_together(&[timer, deletion(), word(&half, COMMIT, &[])], true);
-    let codes = |bench: &mut Bench| bench.replies.drain(..).map(|(_, answer)| answer.code).collect::<Vec<_>>();
+    bench.send_together(&[timer, delete_topic_request(), end_request(&half, COMMIT, &[])], true);
+    let codes = |bench: &mut Bench| bench.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>();
     assert_eq!(codes(&mut bench), [response::SYSTEM_BUSY]);
     bench.jobs_run = true;
     bench.pass(0);
@@ -169,9 +169,9 @@ fn a_deletion_covers_the_rest_of_its_turn_and_is_answered_after_the_fsync() {
 }
 
 #[test]
-fn a_deletion_waits_for_a_missing_slave_no_longer_than_tools_do() {
+fn deletion_responds_within_the_admin_timeout_when_a_slave_is_missing() {
     let mut bench = Bench::with("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2");
-    let id = bench.send(deletion());
+    let id = bench.send(delete_topic_request());
     wait(&mut bench, 3);
     assert_eq!(bench.answer(id).unwrap().code, 0);
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
-use super::table::{History, Table};
-use super::undo_log::Step;
+use super::table::{VersionState, Table};
+use super::undo_log::EntryChange;
 use crate::config::{Broker, Role};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
@@ -28,10 +28,10 @@ pub struct Topics {
     /// Not in order: every send looks its topic up, and of ten thousand a tree compares fourteen.
     table: HashMap<Arc<str>, Arc<TopicConfig>>,
     system: Vec<Arc<str>>,
-    history: History<Arc<TopicConfig>>,
-    announced: bool,
+    history: VersionState<Arc<TopicConfig>>,
+    is_registered: bool,
     /// The version is the master's; what this broker does itself does not count.
-    follows: bool,
+    follows_master: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ impl Topics {
     ///
     /// # Errors
     /// When it is not such JSON.
-    pub fn check(content: &[u8]) -> Result<(), json::JsonError> {
+    pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<TopicsFile>(content).map(drop)
     }
 
@@ -57,8 +57,8 @@ impl Topics {
     /// When it is not such JSON.
     pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
-        let follows = config.role == Role::Slave || config.dledger.is_some();
-        let mut topics = Topics { history: History::of(file.data_version), follows, ..Topics::default() };
+        let follows_master = config.role == Role::Slave || config.dledger.is_some();
+        let mut topics = Topics { history: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
             topics.table.insert(name.into(), Arc::new(topic));
@@ -69,21 +69,21 @@ impl Topics {
             // The queues of TBW102 follow the configuration; everything else stays as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
             if follows_config || !topics.table.contains_key(&name) {
-                topics.put_silently(name, topic, now);
+                topics.put_interned(name, topic, now);
             }
         }
         Ok(topics)
     }
 
     /// Whether something changed since the last call that NameServers should know.
-    pub fn take_unannounced(&mut self) -> bool {
-        !std::mem::replace(&mut self.announced, true)
+    pub fn take_needs_registration(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_registered, true)
     }
 
     /// What is registered at NameServers: each topic with no more rights than the broker itself has.
     #[must_use]
-    pub fn announcement(&self, broker_perm: i32) -> TopicConfigTable {
-        let visible = |topic: &Arc<TopicConfig>| {
+    pub fn registration_table(&self, broker_perm: i32) -> TopicConfigTable {
+        let with_broker_perm = |topic: &Arc<TopicConfig>| {
             let mut topic = (**topic).clone();
             if !perm::is_writable(broker_perm) || !perm::is_readable(broker_perm) {
                 topic.perm &= broker_perm;
@@ -93,10 +93,10 @@ impl Topics {
         // An older release may have left a retry topic with a longer name, for which older NameServers refuse the whole broker.
         let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
         // NameServers take a state version for a term, and forget a broker whose id comes with a smaller one from elsewhere.
-        let state_version = if self.history.journal.is_kept() { 0 } else { self.history.version.state_version };
+        let state_version = if self.history.undo_log.is_enabled() { 0 } else { self.history.version.state_version };
         TopicConfigTable {
             data_version: DataVersion { state_version, ..self.history.version },
-            topic_config_table: routable.map(|(name, topic)| (name.to_string(), visible(topic))).collect(),
+            topic_config_table: routable.map(|(name, topic)| (name.to_string(), with_broker_perm(topic))).collect(),
         }
     }
 
@@ -115,12 +115,12 @@ impl Topics {
 
     /// All topics by name, as they are without the changes that are not committed yet.
     #[must_use]
-    pub fn settled(&self) -> Vec<(&Arc<str>, &Arc<TopicConfig>)> {
-        if self.history.journal.is_settled() {
+    pub fn committed(&self) -> Vec<(&Arc<str>, &Arc<TopicConfig>)> {
+        if self.history.undo_log.is_fully_committed() {
             return self.iter().collect();
         }
         let mut topics: BTreeMap<&Arc<str>, &Arc<TopicConfig>> = self.table.iter().collect();
-        for Step { name, before, .. } in self.history.journal.unsettled() {
+        for EntryChange { name, before, .. } in self.history.undo_log.uncommitted() {
             match before {
                 Some(topic) => topics.insert(name, topic),
                 None => topics.remove(name),
@@ -160,20 +160,20 @@ impl Topics {
 
     /// Creates a topic that a producer sends to, after `default_topic` when that one has the inherit bit
     /// (`createTopicInSendMessageMethod`). `None` when it may not be created.
-    pub fn create_from_default(&mut self, now: Millis, wanted: &NewTopic<'_>, auto_create: bool) -> Option<Arc<str>> {
-        let default = Arc::clone(self.table.get(wanted.default_topic)?);
+    pub fn create_from_default(&mut self, now: Millis, requested: &NewTopic<'_>, auto_create: bool) -> Option<Arc<str>> {
+        let default = Arc::clone(self.table.get(requested.default_topic)?);
         let inherits = perm::is_inheritable(default.perm);
-        let forbidden = wanted.default_topic == topic_name::AUTO_CREATE && !auto_create;
+        let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
         if !inherits || forbidden || self.table.len() >= TOPICS_MAX {
             return None;
         }
-        let queues = wanted.queues.min(default.write_queue_nums).max(0);
+        let queues = requested.queues.min(default.write_queue_nums).max(0);
         let topic = TopicConfig {
-            topic_name: wanted.topic.to_owned(),
+            topic_name: requested.topic.to_owned(),
             read_queue_nums: queues,
             write_queue_nums: queues,
             perm: default.perm & !perm::INHERIT,
-            topic_sys_flag: wanted.sys_flag,
+            topic_sys_flag: requested.sys_flag,
             topic_filter_type: default.topic_filter_type,
             ..TopicConfig::default()
         };
@@ -182,7 +182,7 @@ impl Topics {
 
     /// The retry or dead letter topic of a group (`createTopicInSendMessageBackMethod`); made when it is missing.
     /// None when the table is full, or when the name is too long for a record and for a route.
-    pub fn ensure(
+    pub fn get_or_create(
         &mut self,
         now: Millis,
         name: &str,
@@ -212,8 +212,8 @@ impl Topics {
     }
 
     /// The dead letter topic of a group.
-    pub fn ensure_dead_letter(&mut self, now: Millis, group: &str) -> Option<(Arc<str>, Arc<TopicConfig>)> {
-        self.ensure(now, &topic_name::dlq_topic(group), DEAD_LETTER_QUEUES, false, 0)
+    pub fn get_or_create_dead_letter(&mut self, now: Millis, group: &str) -> Option<(Arc<str>, Arc<TopicConfig>)> {
+        self.get_or_create(now, &topic_name::dlq_topic(group), DEAD_LETTER_QUEUES, false, 0)
     }
 
     /// Creates or replaces a topic; returns its interned name.
@@ -222,7 +222,7 @@ impl Topics {
             Some((name, _)) => Arc::clone(name),
             None => topic.topic_name.as_str().into(),
         };
-        self.put_silently(Arc::clone(&name), topic, now);
+        self.put_interned(Arc::clone(&name), topic, now);
         name
     }
 
@@ -230,76 +230,76 @@ impl Topics {
     pub fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.table.remove(name);
         let removed = before.is_some();
-        self.history.journal.begin(Step { name: name.into(), before, after: None });
+        self.history.undo_log.record(EntryChange { name: name.into(), before, after: None });
         if removed {
-            self.changed(now);
+            self.mark_changed(now);
         }
         removed
     }
 
     /// Takes the table of the master over and returns the topics that are there no more. A table without topics, which no
     /// broker has, changes nothing; one that is older than this one deletes nothing, because its master has lost something.
-    pub fn adopt(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
+    pub fn adopt_from_master(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
             return Vec::new();
         }
-        let is_gone =
-            |name: &Arc<str>| !topic_config_table.contains_key(&**name) && !self.system.iter().any(|own| own == name);
+        let is_removed =
+            |name: &Arc<str>| !topic_config_table.contains_key(&**name) && !self.system.iter().any(|system_topic| system_topic == name);
         // Of a group's tables the owner has compared how much of the log they hold; the rest of a version is a member's own.
-        let is_older = !self.history.journal.is_kept() && data_version < self.history.version;
-        let gone: Vec<Arc<str>> = match is_older {
+        let is_older = !self.history.undo_log.is_enabled() && data_version < self.history.version;
+        let removed: Vec<Arc<str>> = match is_older {
             true => Vec::new(),
-            false => self.table.keys().filter(|name| is_gone(name)).cloned().collect(),
+            false => self.table.keys().filter(|name| is_removed(name)).cloned().collect(),
         };
-        for name in &gone {
+        for name in &removed {
             self.table.remove(name);
         }
         for (name, mut topic) in topic_config_table {
             topic.topic_name.clone_from(&name);
-            let known = self.table.get_key_value(name.as_str()).map(|(name, _)| Arc::clone(name));
-            self.table.insert(known.unwrap_or_else(|| name.into()), Arc::new(topic));
+            let interned = self.table.get_key_value(name.as_str()).map(|(name, _)| Arc::clone(name));
+            self.table.insert(interned.unwrap_or_else(|| name.into()), Arc::new(topic));
         }
         self.history.version = data_version;
-        self.history.changes.mark();
-        self.announced = false;
-        gone
+        self.history.changes.record_change();
+        self.is_registered = false;
+        removed
     }
 
     /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many topics differ.
-    pub fn raise(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
+    pub fn restore_from_slave(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
         let insert = |name, topic| self.table.insert(name, topic);
-        let raised = self.history.raise((version, topics), |topic| &mut topic.topic_name, insert);
-        self.announced &= raised.is_none();
-        raised.unwrap_or(0)
+        let restored = self.history.restore_from_slave((version, topics), |topic| &mut topic.topic_name, insert);
+        self.is_registered &= restored.is_none();
+        restored.unwrap_or(0)
     }
 
     /// The table is that of the master of this epoch: NameServers prefer it to that of an earlier one.
-    pub fn lead(&mut self, now: Millis, epoch: i64) {
-        (self.follows, self.history.version.state_version) = (false, epoch);
-        self.changed(now);
+    pub fn become_master(&mut self, now: Millis, epoch: i64) {
+        (self.follows_master, self.history.version.state_version) = (false, epoch);
+        self.mark_changed(now);
     }
 
     /// The table is a slave's again.
-    pub fn follow(&mut self) {
-        self.follows = true;
+    pub fn become_slave(&mut self) {
+        self.follows_master = true;
     }
 
     /// The broker's rights changed: NameServers have to be told, with a new version.
-    pub fn touch(&mut self, now: Millis) {
-        self.changed(now);
+    pub fn bump_version(&mut self, now: Millis) {
+        self.mark_changed(now);
     }
 
-    fn put_silently(&mut self, name: Arc<str>, topic: TopicConfig, now: Millis) {
-        let is_known = self.table.get(&name).is_some_and(|old| **old == topic);
-        if is_known && !self.history.journal.is_kept() {
+    fn put_interned(&mut self, name: Arc<str>, topic: TopicConfig, now: Millis) {
+        let is_unchanged = self.table.get(&name).is_some_and(|old| **old == topic);
+        if is_unchanged && !self.history.undo_log.is_enabled() {
             return;
         }
         let topic = Arc::new(topic);
         let before = self.table.insert(Arc::clone(&name), Arc::clone(&topic));
-        self.history.journal.begin(Step { name, before, after: Some(topic) });
-        if !is_known {
-            self.changed(now);
+        self.history.undo_log.record(EntryChange { name, before, after: Some(topic) });
+        if !is_unchanged {
+            self.mark_changed(now);
         }
     }
 }
@@ -307,26 +307,26 @@ impl Topics {
 impl Table for Topics {
     type Entry = Arc<TopicConfig>;
 
-    fn history(&self) -> &History<Arc<TopicConfig>> {
+    fn version_state(&self) -> &VersionState<Arc<TopicConfig>> {
         &self.history
     }
 
-    fn history_mut(&mut self) -> &mut History<Arc<TopicConfig>> {
+    fn version_state_mut(&mut self) -> &mut VersionState<Arc<TopicConfig>> {
         &mut self.history
     }
 
-    fn changed(&mut self, now: Millis) {
-        let is_kept = self.history.journal.is_kept();
-        if !self.follows || is_kept {
+    fn mark_changed(&mut self, now: Millis) {
+        let has_undo_log = self.history.undo_log.is_enabled();
+        if !self.follows_master || has_undo_log {
             self.history.version.next(now, self.history.version.state_version);
         }
         // The file has what is committed.
-        self.history.changes.mark_if(!is_kept);
-        self.announced = false;
+        self.history.changes.record_change_if(!has_undo_log);
+        self.is_registered = false;
     }
 
     fn to_json(&self) -> Vec<u8> {
-        let topics = self.settled().into_iter();
+        let topics = self.committed().into_iter();
         json::to_java(&TopicsFile {
             data_version: self.history.version,
             topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
@@ -403,36 +403,36 @@ mod tests {
         TopicConfig { topic_name: "t".to_owned(), write_queue_nums: queues, ..TopicConfig::default() }
     }
 
-    fn member() -> Topics {
+    fn dledger_topics() -> Topics {
         let mut topics = Topics::load(None, &broker(std::path::Path::new("/none"), ""), START).unwrap();
-        topics.belong_to_group(PhysicalOffset(0));
+        topics.enable_undo_log(PhysicalOffset(0));
         topics
     }
 
     /// Queues in the table, in its file, and how much of the log the file holds.
-    fn check(topics: &Topics, present: Option<i32>, settled: Option<i32>, position: i64) {
+    fn check(topics: &Topics, present: Option<i32>, committed: Option<i32>, position: i64) {
         let file: TopicsFile = json::from_java(&topics.to_json()).unwrap();
-        let found = (
+        let actual = (
             topics.get("t").map(|(_, topic)| topic.write_queue_nums),
             file.topic_config_table.get("t").map(|topic| topic.write_queue_nums),
             file.data_version.state_version,
         );
-        assert_eq!(found, (present, settled, position));
+        assert_eq!(actual, (present, committed, position));
     }
 
     #[test]
-    fn the_file_of_a_member_has_what_is_committed() {
-        let mut topics = member();
-        let saved = |topics: &mut Topics| std::mem::take(&mut topics.history.changes).is_dirty();
-        saved(&mut topics);
+    fn file_of_a_dledger_member_holds_only_committed_changes() {
+        let mut topics = dledger_topics();
+        let take_dirty = |topics: &mut Topics| std::mem::take(&mut topics.history.changes).is_dirty();
+        take_dirty(&mut topics);
         topics.put(START, topic(1));
         topics.put(START, topic(2));
-        assert_eq!(topics.take_untaken().len(), 2);
+        assert_eq!(topics.take_unwritten().len(), 2);
         check(&topics, Some(2), None, 0);
-        assert!(!saved(&mut topics), "nothing is committed");
+        assert!(!take_dirty(&mut topics), "nothing is committed");
         topics.commit(START, PhysicalOffset(100), "t", Some(topic(1).into()), true);
         check(&topics, Some(2), Some(1), 100);
-        assert!(saved(&mut topics));
+        assert!(take_dirty(&mut topics));
         topics.remove(START, "t");
         topics.undo(START);
         check(&topics, Some(2), Some(1), 100);
@@ -441,20 +441,20 @@ mod tests {
         // Of another leader.
         topics.commit(START, PhysicalOffset(200), "t", None, false);
         check(&topics, None, None, 200);
-        topics.learn(START, "t", Some(topic(3).into()));
-        assert_eq!(topics.take_untaken(), []);
+        topics.apply_uncommitted(START, "t", Some(topic(3).into()));
+        assert_eq!(topics.take_unwritten(), []);
         check(&topics, Some(3), None, 200);
-        assert_eq!(topics.announcement(6).data_version.state_version, 0);
+        assert_eq!(topics.registration_table(6).data_version.state_version, 0);
     }
 
     #[test]
-    fn a_topic_that_is_made_again_as_it_is_gets_a_record_all_the_same() {
-        let mut topics = member();
+    fn no_op_changes_are_still_recorded_in_the_undo_log() {
+        let mut topics = dledger_topics();
         topics.put(START, topic(1));
         topics.put(START, topic(1));
         assert!(!topics.remove(START, "nobody"));
         let steps: Vec<(bool, bool)> =
-            topics.take_untaken().iter().map(|step| (step.before.is_some(), step.after.is_some())).collect();
+            topics.take_unwritten().iter().map(|step| (step.before.is_some(), step.after.is_some())).collect();
         assert_eq!(steps, [(false, true), (true, true), (false, false)]);
     }
 }

@@ -13,87 +13,87 @@ const CHANGES_MAX: usize = 10_000;
 
 /// A change whose record is written, or about to be.
 #[derive(Debug)]
-pub struct Pending {
-    pub(in crate::broker) number: u64,
+pub struct PendingChange {
+    pub(in crate::broker) sequence: u64,
     pub(in crate::broker) is_topic: bool,
-    pub(in crate::broker) gone: Option<Arc<str>>,
+    pub(in crate::broker) deleted_topic: Option<Arc<str>>,
     /// Where its record starts; none until it is in the log.
-    pub(in crate::broker) at: Option<PhysicalOffset>,
+    pub(in crate::broker) record_offset: Option<PhysicalOffset>,
 }
 
 /// Changes that the file of a table does not have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unsaved {
+pub struct UnsavedChanges {
     /// The oldest since a write of the file began.
-    pub(in crate::broker) since: Option<PhysicalOffset>,
+    pub(in crate::broker) oldest_unwritten: Option<PhysicalOffset>,
     /// The oldest before that, while the write runs.
-    pub(in crate::broker) writing: Option<PhysicalOffset>,
+    pub(in crate::broker) oldest_in_write: Option<PhysicalOffset>,
 }
 
 /// What a member knows of the changes of its group's tables besides the tables.
 #[derive(Debug, Default)]
-pub struct Tables {
+pub struct UncommittedChanges {
     /// Answers for the changes of the event that is being handled.
-    pub(in crate::broker) answers: Vec<(RequestId, Command)>,
-    pub(in crate::broker) number: u64,
+    pub(in crate::broker) responses: Vec<(RequestId, Command)>,
+    pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
-    pub(in crate::broker) pending: VecDeque<Pending>,
+    pub(in crate::broker) pending: VecDeque<PendingChange>,
     /// Topics that take no message before the log is dispatched up to there.
-    pub(in crate::broker) closed: BTreeMap<Arc<str>, PhysicalOffset>,
+    pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
     /// The directory was a master's: messages before this place may have a topic that no table knows.
-    pub(in crate::broker) inherits: Option<PhysicalOffset>,
+    pub(in crate::broker) inherited_log_end: Option<PhysicalOffset>,
     /// Topics that were deleted since: messages of them from before that are dispatched later make none again.
-    pub(in crate::broker) disowned: BTreeSet<Arc<str>>,
-    pub(in crate::broker) topics: Unsaved,
-    pub(in crate::broker) groups: Unsaved,
+    pub(in crate::broker) deleted_inherited_topics: BTreeSet<Arc<str>>,
+    pub(in crate::broker) unsaved_topics: UnsavedChanges,
+    pub(in crate::broker) unsaved_groups: UnsavedChanges,
     /// Tables that were copied from a leader in this life.
     pub(in crate::broker) copied: BTreeSet<ConfigFile>,
 }
 
-impl Unsaved {
-    pub(in crate::broker) fn note(&mut self, start: PhysicalOffset) {
-        self.since = Some(self.since.map_or(start, |since| since.min(start)));
+impl UnsavedChanges {
+    pub(in crate::broker) fn record(&mut self, start: PhysicalOffset) {
+        self.oldest_unwritten = Some(self.oldest_unwritten.map_or(start, |since| since.min(start)));
     }
 
-    pub(in crate::broker) fn saving(&mut self) {
-        self.writing = self.oldest();
-        self.since = None;
+    pub(in crate::broker) fn on_write_started(&mut self) {
+        self.oldest_in_write = self.oldest();
+        self.oldest_unwritten = None;
     }
 
-    pub(in crate::broker) fn saved(&mut self, is_saved: bool) {
-        let writing = self.writing.take();
+    pub(in crate::broker) fn on_write_finished(&mut self, is_saved: bool) {
+        let writing = self.oldest_in_write.take();
         if let Some(start) = writing.filter(|_| !is_saved) {
-            self.note(start);
+            self.record(start);
         }
     }
 
     pub(in crate::broker) fn oldest(self) -> Option<PhysicalOffset> {
-        self.since.into_iter().chain(self.writing).min()
+        self.oldest_unwritten.into_iter().chain(self.oldest_in_write).min()
     }
 }
 
-impl Tables {
+impl UncommittedChanges {
     /// Whether so many changes wait to be committed that no more are made.
     pub fn is_full(&self) -> bool {
         self.pending.len() >= CHANGES_MAX
     }
 
     /// Somebody waits for the changes of this event.
-    pub fn answer(&mut self, to: RequestId, response: Command) {
-        self.answers.push((to, response));
+    pub fn defer_response(&mut self, to: RequestId, response: Command) {
+        self.responses.push((to, response));
     }
 
     /// The write of a table's file begins.
-    pub fn saving(&mut self, file: ConfigFile) {
-        if let Some(unsaved) = self.of(file) {
-            unsaved.saving();
+    pub fn on_write_started(&mut self, file: ConfigFile) {
+        if let Some(unsaved) = self.unsaved_mut(file) {
+            unsaved.on_write_started();
         }
     }
 
     /// It has ended.
-    pub fn saved(&mut self, file: ConfigFile, is_saved: bool) {
-        if let Some(unsaved) = self.of(file) {
-            unsaved.saved(is_saved);
+    pub fn on_write_finished(&mut self, file: ConfigFile, is_saved: bool) {
+        if let Some(unsaved) = self.unsaved_mut(file) {
+            unsaved.on_write_finished(is_saved);
         }
     }
 
@@ -102,10 +102,10 @@ impl Tables {
         self.copied.insert(file);
     }
 
-    fn of(&mut self, file: ConfigFile) -> Option<&mut Unsaved> {
+    fn unsaved_mut(&mut self, file: ConfigFile) -> Option<&mut UnsavedChanges> {
         match file {
-            ConfigFile::Topics => Some(&mut self.topics),
-            ConfigFile::Groups => Some(&mut self.groups),
+            ConfigFile::Topics => Some(&mut self.unsaved_topics),
+            ConfigFile::Groups => Some(&mut self.unsaved_groups),
             ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets | ConfigFile::DelayOffsets => None,
             ConfigFile::RequestModes | ConfigFile::OrderInfo => None,
         }
@@ -116,27 +116,27 @@ impl Tables {
 mod tests {
     use super::*;
 
-    fn check(unsaved: Unsaved, oldest: Option<i64>) {
+    fn check(unsaved: UnsavedChanges, oldest: Option<i64>) {
         assert_eq!(unsaved.oldest(), oldest.map(PhysicalOffset));
     }
 
     #[test]
-    fn the_log_keeps_what_no_file_has() {
-        let mut unsaved = Unsaved::default();
+    fn oldest_unsaved_change_is_tracked_across_writes() {
+        let mut unsaved = UnsavedChanges::default();
         check(unsaved, None);
-        unsaved.note(PhysicalOffset(10));
-        unsaved.note(PhysicalOffset(20));
-        unsaved.saving();
-        unsaved.note(PhysicalOffset(30));
+        unsaved.record(PhysicalOffset(10));
+        unsaved.record(PhysicalOffset(20));
+        unsaved.on_write_started();
+        unsaved.record(PhysicalOffset(30));
         check(unsaved, Some(10));
-        unsaved.saved(true);
+        unsaved.on_write_finished(true);
         check(unsaved, Some(30));
-        unsaved.saving();
-        unsaved.note(PhysicalOffset(40));
-        unsaved.saved(false);
+        unsaved.on_write_started();
+        unsaved.record(PhysicalOffset(40));
+        unsaved.on_write_finished(false);
         check(unsaved, Some(30));
-        unsaved.saving();
-        unsaved.saved(true);
+        unsaved.on_write_started();
+        unsaved.on_write_finished(true);
         check(unsaved, None);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// One entry of a table became another one; none where there is no entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step<V> {
+pub struct EntryChange<V> {
     /// The entry's name.
     pub name: Arc<str>,
     /// What it was.
@@ -21,78 +21,78 @@ pub struct Step<V> {
 
 /// The steps of one table, in the order of their records.
 #[derive(Debug)]
-pub struct Journal<V> {
+pub struct UndoLog<V> {
     /// Only a member that leads its group keeps one.
-    is_kept: bool,
-    steps: VecDeque<Step<V>>,
+    is_enabled: bool,
+    changes: VecDeque<EntryChange<V>>,
     /// How many of the newest are not taken yet.
-    untaken: usize,
+    unwritten: usize,
 }
 
-impl<V> Default for Journal<V> {
+impl<V> Default for UndoLog<V> {
     fn default() -> Self {
-        Journal { is_kept: false, steps: VecDeque::new(), untaken: 0 }
+        UndoLog { is_enabled: false, changes: VecDeque::new(), unwritten: 0 }
     }
 }
 
-impl<V: Clone> Journal<V> {
+impl<V: Clone> UndoLog<V> {
     /// From now on changes are kept.
-    pub fn keep(&mut self) {
-        self.is_kept = true;
+    pub fn enable(&mut self) {
+        self.is_enabled = true;
     }
 
     /// Whether changes are kept.
     #[must_use]
-    pub fn is_kept(&self) -> bool {
-        self.is_kept
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     /// The entry has changed, or was written as it was.
-    pub fn begin(&mut self, step: Step<V>) {
-        if self.is_kept {
-            self.steps.push_back(step);
-            self.untaken += 1;
+    pub fn record(&mut self, change: EntryChange<V>) {
+        if self.is_enabled {
+            self.changes.push_back(change);
+            self.unwritten += 1;
         }
     }
 
     /// A step whose record is in the log already.
-    pub fn begin_taken(&mut self, step: Step<V>) {
-        assert!(self.untaken == 0, "steps are in the order of their records");
-        self.steps.push_back(step);
+    pub fn record_written(&mut self, change: EntryChange<V>) {
+        assert!(self.unwritten == 0, "steps are in the order of their records");
+        self.changes.push_back(change);
     }
 
     /// Whether a record is to be written.
     #[must_use]
-    pub fn has_untaken(&self) -> bool {
-        self.untaken > 0
+    pub fn has_unwritten(&self) -> bool {
+        self.unwritten > 0
     }
 
     /// The steps whose records are to be written now, oldest first.
-    pub fn take(&mut self) -> Vec<Step<V>> {
-        let first = self.steps.len() - std::mem::take(&mut self.untaken);
-        self.steps.iter().skip(first).cloned().collect()
+    pub fn take_unwritten(&mut self) -> Vec<EntryChange<V>> {
+        let first = self.changes.len() - std::mem::take(&mut self.unwritten);
+        self.changes.iter().skip(first).cloned().collect()
     }
 
     /// The oldest step is committed.
-    pub fn settle(&mut self) {
-        self.steps.pop_front();
+    pub fn commit_oldest(&mut self) {
+        self.changes.pop_front();
     }
 
     /// The newest step never was: what the entry is to be again.
-    pub fn undo(&mut self) -> Option<Step<V>> {
-        self.untaken = self.untaken.saturating_sub(1);
-        self.steps.pop_back()
+    pub fn undo(&mut self) -> Option<EntryChange<V>> {
+        self.unwritten = self.unwritten.saturating_sub(1);
+        self.changes.pop_back()
     }
 
     /// Steps that are not settled, newest first: to take them back from a copy of the table.
-    pub fn unsettled(&self) -> impl Iterator<Item = &Step<V>> {
-        self.steps.iter().rev()
+    pub fn uncommitted(&self) -> impl Iterator<Item = &EntryChange<V>> {
+        self.changes.iter().rev()
     }
 
     /// Whether there are any.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.steps.is_empty()
+    pub fn is_fully_committed(&self) -> bool {
+        self.changes.is_empty()
     }
 }
 
@@ -100,27 +100,27 @@ impl<V: Clone> Journal<V> {
 mod tests {
     use super::*;
 
-    fn step(name: &str, before: Option<i32>, after: Option<i32>) -> Step<i32> {
-        Step { name: name.into(), before, after }
+    fn change(name: &str, before: Option<i32>, after: Option<i32>) -> EntryChange<i32> {
+        EntryChange { name: name.into(), before, after }
     }
 
     #[test]
-    fn steps_are_taken_once_settled_from_the_oldest_and_undone_from_the_newest() {
-        let mut journal = Journal::default();
-        journal.begin(step("a", None, Some(1)));
-        assert!(journal.is_settled(), "nobody keeps it");
-        journal.keep();
-        journal.begin(step("a", None, Some(1)));
-        journal.begin(step("a", Some(1), Some(2)));
-        assert_eq!(journal.take(), [step("a", None, Some(1)), step("a", Some(1), Some(2))]);
-        assert_eq!(journal.take(), []);
-        journal.begin(step("b", None, Some(3)));
-        journal.settle();
-        let newest_first: Vec<_> = journal.unsettled().cloned().collect();
-        assert_eq!(newest_first, [step("b", None, Some(3)), step("a", Some(1), Some(2))]);
-        assert_eq!(journal.undo(), Some(step("b", None, Some(3))));
-        assert!(!journal.has_untaken());
-        assert_eq!(journal.undo(), Some(step("a", Some(1), Some(2))));
-        assert_eq!((journal.undo(), journal.is_settled()), (None, true));
+    fn changes_are_written_once_committed_oldest_first_and_undone_newest_first() {
+        let mut undo_log = UndoLog::default();
+        undo_log.record(change("a", None, Some(1)));
+        assert!(undo_log.is_fully_committed(), "nobody keeps it");
+        undo_log.enable();
+        undo_log.record(change("a", None, Some(1)));
+        undo_log.record(change("a", Some(1), Some(2)));
+        assert_eq!(undo_log.take_unwritten(), [change("a", None, Some(1)), change("a", Some(1), Some(2))]);
+        assert_eq!(undo_log.take_unwritten(), []);
+        undo_log.record(change("b", None, Some(3)));
+        undo_log.commit_oldest();
+        let newest_first: Vec<_> = undo_log.uncommitted().cloned().collect();
+        assert_eq!(newest_first, [change("b", None, Some(3)), change("a", Some(1), Some(2))]);
+        assert_eq!(undo_log.undo(), Some(change("b", None, Some(3))));
+        assert!(!undo_log.has_unwritten());
+        assert_eq!(undo_log.undo(), Some(change("a", Some(1), Some(2))));
+        assert_eq!((undo_log.undo(), undo_log.is_fully_committed()), (None, true));
     }
 }

@@ -10,45 +10,45 @@ use tokio::sync::{Mutex, watch};
 use crate::env::mailbox::oneshot;
 use crate::env::{Env, TaskKind};
 use crate::protocol::ids::Millis;
-use crate::store::{Patience, View};
+use crate::store::{ReadMode, View};
 
-use super::lag::{Consumed, GroupLag, Lags, Places, place_of};
-use super::snapshot::{Cursor, PAIRS_SHOWN_MAX, Piece, Snapshot};
+use super::lag::{GroupProgress, GroupLag, LagAggregator, SeriesSlots, find_series};
+use super::snapshot::{SnapshotCursor, PAIR_SERIES_MAX, SnapshotChunk, Snapshot};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;
 
 /// Who asks waits no longer than this for new figures: a Prometheus may wait for one second, for all brokers together.
-const PATIENCE: Duration = Duration::from_millis(750);
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// They wait so many times as long for the first: one with thousands of topics on a busy machine needs it, and there are no others to show.
-const FIRST_TRIES: usize = 8;
+const FIRST_COLLECT_ATTEMPTS: usize = 8;
 
 /// A broker that has done nothing for so long is held up by its disk: an idle one looks around once a second.
-const HELD_UP_AFTER: Duration = Duration::from_millis(1_500);
+const STALLED_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Pairs of topic and group whose ages are read from the disk in one job of the I/O pool.
-const COLD_MAX: usize = 16;
+const COLD_READ_BATCH_MAX: usize = 16;
 
 /// What was seen last.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(crate) struct MetricsCollector {
     /// Who holds this asks the broker.
-    places: Arc<Mutex<Places>>,
-    latest: watch::Sender<Latest>,
+    slots: Arc<Mutex<SeriesSlots>>,
+    latest: watch::Sender<LatestSnapshot>,
 }
 
 #[derive(Clone, Default)]
-struct Latest {
-    figures: Option<Arc<Snapshot>>,
+struct LatestSnapshot {
+    snapshot: Option<Arc<Snapshot>>,
     /// How often the broker was asked, with or without an answer.
-    asked: u64,
+    collections: u64,
 }
 
 /// How a look at a broker begins.
-pub(crate) struct Begun {
+pub(crate) struct SnapshotStart {
     pub(crate) snapshot: Snapshot,
-    pub(crate) cursor: Cursor,
+    pub(crate) cursor: SnapshotCursor,
     /// Pairs of topic and group with offsets.
     pub(crate) pairs: usize,
     pub(crate) readers: Readers,
@@ -57,64 +57,64 @@ pub(crate) struct Begun {
 impl Handle {
     /// The broker's figures now; `None` when it has ended.
     pub async fn snapshot(&self) -> Option<Arc<Snapshot>> {
-        self.survey(Arc::clone(&self.survey.places).lock_owned().await).await
+        self.collect_and_publish(Arc::clone(&self.collector.slots).lock_owned().await).await
     }
 
     /// The broker's figures now, or if it takes too long to give them those it gave last.
-    pub async fn figures(&self, env: &Env) -> Option<Arc<Snapshot>> {
-        let mut latest = self.survey.latest.subscribe();
-        let asked = latest.borrow().asked;
-        if let Ok(places) = Arc::clone(&self.survey.places).try_lock_owned() {
+    pub async fn metrics(&self, env: &Env) -> Option<Arc<Snapshot>> {
+        let mut latest = self.collector.latest.subscribe();
+        let collections_before = latest.borrow().collections;
+        if let Ok(slots) = Arc::clone(&self.collector.slots).try_lock_owned() {
             let (handle, owner) = (self.clone(), self.identity().to_string().into());
-            drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.survey(places).await }));
+            drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.collect_and_publish(slots).await }));
         }
-        for _ in 0..FIRST_TRIES {
-            let is_first = latest.borrow().figures.is_none();
-            if self.stages().silent(env.clock.monotonic()) >= HELD_UP_AFTER {
+        for _ in 0..FIRST_COLLECT_ATTEMPTS {
+            let is_first = latest.borrow().snapshot.is_none();
+            if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
             }
-            let asked = tokio::time::timeout(PATIENCE, latest.wait_for(|latest| latest.asked > asked)).await;
-            if asked.is_ok() || !is_first {
+            let collections_before = tokio::time::timeout(COLLECT_TIMEOUT, latest.wait_for(|latest| latest.collections > collections_before)).await;
+            if collections_before.is_ok() || !is_first {
                 break;
             }
         }
-        latest.borrow().figures.clone()
+        latest.borrow().snapshot.clone()
     }
 
     /// Asks the broker for everything.
-    async fn survey(&self, mut places: tokio::sync::OwnedMutexGuard<Places>) -> Option<Arc<Snapshot>> {
-        let figures = self.look(&mut places).await;
-        self.survey.latest.send_modify(|latest| {
+    async fn collect_and_publish(&self, mut slots: tokio::sync::OwnedMutexGuard<SeriesSlots>) -> Option<Arc<Snapshot>> {
+        let snapshot = self.collect(&mut slots).await;
+        self.collector.latest.send_modify(|latest| {
             // Whoever sees the new count must be able to ask again.
-            drop(places);
-            latest.asked += 1;
-            latest.figures.clone_from(&figures);
+            drop(slots);
+            latest.collections += 1;
+            latest.snapshot.clone_from(&snapshot);
         });
-        figures
+        snapshot
     }
 
-    async fn look(&self, places: &mut Places) -> Option<Arc<Snapshot>> {
-        let (answer, begun) = oneshot::channel();
-        self.control(Control::Snapshot(answer)).await?;
-        let Begun { snapshot, cursor, pairs, readers } = begun.await.ok()?;
-        let now = snapshot.taken;
-        let (mut seen, mut next) = (Seen::new(snapshot, pairs, places), Some(cursor));
+    async fn collect(&self, slots: &mut SeriesSlots) -> Option<Arc<Snapshot>> {
+        let (sender, started) = oneshot::channel();
+        self.send_control(Control::Snapshot(sender)).await?;
+        let SnapshotStart { snapshot, cursor, pairs, readers } = started.await.ok()?;
+        let now = snapshot.taken_at;
+        let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pairs, slots), Some(cursor));
         while let Some(cursor) = next {
-            let (answer, looked) = oneshot::channel();
-            self.control(Control::Look(cursor, answer)).await?;
-            let (piece, rest) = looked.await.ok()?;
+            let (sender, receiver) = oneshot::channel();
+            self.send_control(Control::NextMetricsChunk(cursor, sender)).await?;
+            let (chunk, rest) = receiver.await.ok()?;
             next = rest;
-            seen.add(piece, readers.view(), Patience::CachedOnly);
+            builder.add(chunk, readers.view(), ReadMode::CacheOnly);
         }
-        let (mut snapshot, cold) = seen.finish();
+        let (mut snapshot, cold) = builder.finish();
         let is_oldest_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
         if !cold.is_empty() || is_oldest_cold {
             // They are read from the disk, which may take its time.
-            self.survey.latest.send_modify(|latest| latest.figures = Some(Arc::new(snapshot.clone())));
+            self.collector.latest.send_modify(|latest| latest.snapshot = Some(Arc::new(snapshot.clone())));
             read_ages(&mut snapshot.lags, cold, now, &readers).await;
         }
         if is_oldest_cold {
-            let read = readers.read_cold(|view| view.earliest_store_time(Patience::MayBlock)).await;
+            let read = readers.read_cold(|view| view.earliest_store_time(ReadMode::Blocking)).await;
             snapshot.store.earliest_store_time = read.ok().flatten();
         }
         Some(Arc::new(snapshot))
@@ -122,63 +122,63 @@ impl Handle {
 }
 
 /// The pieces of a look, put together beside the broker's owner task.
-pub(crate) struct Seen<'a> {
+pub(crate) struct SnapshotBuilder<'a> {
     snapshot: Snapshot,
-    lags: Lags<'a>,
+    lags: LagAggregator<'a>,
     /// Whether every pair of topic and group may have series of its own.
-    has_room: bool,
+    all_pairs_fit: bool,
     /// Lite topics are too many for series of their own: their sums, by parent and group.
-    lite: BTreeMap<TopicGroup, GroupLag>,
-    cold: Vec<Consumed>,
+    lite_sums: BTreeMap<TopicGroup, GroupLag>,
+    cold: Vec<GroupProgress>,
 }
 
-impl<'a> Seen<'a> {
-    pub(crate) fn new(snapshot: Snapshot, pairs: usize, places: &'a mut Places) -> Seen<'a> {
-        let has_room = pairs <= PAIRS_SHOWN_MAX;
-        Seen { snapshot, lags: Lags::new(places), has_room, lite: BTreeMap::new(), cold: Vec::new() }
+impl<'a> SnapshotBuilder<'a> {
+    pub(crate) fn new(snapshot: Snapshot, pairs: usize, slots: &'a mut SeriesSlots) -> SnapshotBuilder<'a> {
+        let all_pairs_fit = pairs <= PAIR_SERIES_MAX;
+        SnapshotBuilder { snapshot, lags: LagAggregator::new(slots), all_pairs_fit, lite_sums: BTreeMap::new(), cold: Vec::new() }
     }
 
-    pub(crate) fn add(&mut self, piece: Piece, view: &View, patience: Patience) {
-        let Piece { incoming, outgoing, consumers, consumed } = piece;
+    pub(crate) fn add(&mut self, chunk: SnapshotChunk, view: &View, read_mode: ReadMode) {
+        let SnapshotChunk { incoming, outgoing, consumers, progress } = chunk;
         self.snapshot.incoming.extend(incoming);
         self.snapshot.outgoing.extend(outgoing);
         self.snapshot.consumers.extend(consumers);
-        for consumed in consumed {
-            let (lag, is_cold) = consumed.lag(view, self.snapshot.taken, patience);
-            if consumed.is_lite {
+        for progress in progress {
+            let (lag, is_cold) = progress.lag(view, self.snapshot.taken_at, read_mode);
+            if progress.is_lite {
                 let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
-                match self.lite.get_mut(&pair) {
+                match self.lite_sums.get_mut(&pair) {
                     Some(sum) => sum.merge(&lag),
-                    None => drop(self.lite.insert(pair, lag)),
+                    None => drop(self.lite_sums.insert(pair, lag)),
                 }
             } else {
-                self.lags.add(lag, self.has_room);
+                self.lags.add(lag, self.all_pairs_fit);
             }
-            self.cold.extend(is_cold.then_some(consumed));
+            self.cold.extend(is_cold.then_some(progress));
         }
     }
 
     /// Everything, and whose ages are on the disk only.
-    pub(crate) fn finish(mut self) -> (Snapshot, Vec<Consumed>) {
+    pub(crate) fn finish(mut self) -> (Snapshot, Vec<GroupProgress>) {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
-        self.lite.into_values().for_each(|sum| self.lags.add(sum, true));
+        self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
         (self.snapshot, self.cold)
     }
 }
 
 /// Adds the ages of messages that were not in memory.
-async fn read_ages(lags: &mut [GroupLag], mut cold: Vec<Consumed>, now: Millis, readers: &Readers) {
+async fn read_ages(lags: &mut [GroupLag], mut cold: Vec<GroupProgress>, now: Millis, readers: &Readers) {
     while !cold.is_empty() {
-        let some = cold.split_off(cold.len().saturating_sub(COLD_MAX));
+        let batch = cold.split_off(cold.len().saturating_sub(COLD_READ_BATCH_MAX));
         let read = readers.read_cold(move |view| {
-            let ages = some.iter().map(|consumed| consumed.lag(view, now, Patience::MayBlock).0);
+            let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking).0);
             Ok(ages.collect::<Vec<_>>())
         });
         // The pool is full, or the broker stops: they are read the next time.
         let Ok(read) = read.await else { return };
         for read in read {
-            if let Some(lag) = place_of(lags, &read) {
+            if let Some(lag) = find_series(lags, &read) {
                 lag.lag_millis = lag.lag_millis.max(read.lag_millis);
                 lag.queueing_millis = lag.queueing_millis.max(read.queueing_millis);
             }

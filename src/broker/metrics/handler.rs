@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::snapshot::ConsumerConnections;
-use super::snapshot::Cursor;
+use super::snapshot::SnapshotCursor;
 use super::snapshot::GroupCounts;
 use super::snapshot::OTHERS;
-use super::snapshot::Piece;
+use super::snapshot::SnapshotChunk;
 use super::snapshot::ProducerConnections;
 use super::snapshot::Snapshot;
 use super::snapshot::TopicCounts;
 use super::stats::GroupTotals;
 use super::stats::MessageKind;
-use super::stats::PAIRS_SHOWN_MAX;
-use super::stats::TOPICS_SHOWN_MAX;
+use super::stats::PAIR_SERIES_MAX;
+use super::stats::TOPIC_SERIES_MAX;
 use crate::broker::clients::registry::{ConsumerGroup, Members};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::replication::catch_up::Original;
+use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::table::Table as _;
-use crate::broker::metrics::lag::{Begin, Consumed};
+use crate::broker::metrics::lag::{DefaultOffset, GroupProgress};
 use crate::broker::metrics::stats::{KindCounts, Stats};
 use crate::broker::offsets::{QueueOffsets, TopicGroup};
 use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
@@ -34,7 +34,7 @@ use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
 
 /// Topics, groups, or pairs of both in one piece: what the owner task does for it takes less than a turn with a few sends.
-const PIECE_MAX: usize = 128;
+const CHUNK_SIZE_MAX: usize = 128;
 
 /// The attribute of a topic that says what is stored in it.
 const MESSAGE_TYPE: &str = "message.type";
@@ -42,100 +42,100 @@ const MESSAGE_TYPE: &str = "message.type";
 impl Core {
     /// The broker's figures now, without those of topics and groups, and where they begin.
     #[must_use]
-    pub fn snapshot(&mut self, now: Now) -> (Snapshot, Cursor) {
+    pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let now = now.wall;
-        let shown = self.stats.topics().filter(|(_, stats)| stats.is_shown());
+        let shown = self.stats.topics().filter(|(_, stats)| stats.has_own_series());
         let mut topics: Vec<Arc<str>> = shown.map(|(topic, _)| Arc::clone(topic)).collect();
-        let changes = Some(self.catalogue.topics.changes());
-        if std::mem::replace(&mut self.topics_seen, changes) != changes {
-            topics.extend(self.catalogue.topics.names().filter(|topic| self.stats.topic(topic).is_none()).cloned());
+        let changes = Some(self.metadata.topics.change_count());
+        if std::mem::replace(&mut self.metrics_topic_revision, changes) != changes {
+            topics.extend(self.metadata.topics.names().filter(|topic| self.stats.topic(topic).is_none()).cloned());
         }
-        let cursor = Cursor::Topics(topics);
-        let timers = self.turn.view.timers();
+        let cursor = SnapshotCursor::Topics(topics);
+        let timers = self.turn.view.timer_metrics();
         let timers_by_topic = timers
             .iter()
-            .flat_map(|wheel| wheel.of_topics(self.catalogue.topics.names()))
-            .take(TOPICS_SHOWN_MAX)
+            .flat_map(|wheel| wheel.for_topics(self.metadata.topics.names()))
+            .take(TOPIC_SERIES_MAX)
             .collect();
         let mut transactions = self.transactions.counts();
-        transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.catalogue.topics.get(topic).is_some()));
+        transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
         let snapshot = Snapshot {
             identity: self.turn.identity.clone(),
             role: self.turn.role,
             address: self.turn.store_host(),
-            taken: now,
-            started: self.turn.started.wall,
+            taken_at: now,
+            started_at: self.turn.started.wall,
             permission: i32::from(self.turn.config.requests.permission),
-            failed: self.failed.clone(),
-            takes_messages: self.takes_messages(),
+            failure: self.store_failure.clone(),
+            accepts_messages: self.accepts_messages(),
             is_up: self.is_up(),
-            left_out: self.stats.left_out(),
-            topics: self.catalogue.topics.len(),
-            groups: self.catalogue.groups.len(),
-            incoming: incoming_of_others(&self.catalogue, &self.stats),
-            outgoing: outgoing_of_others(&self.consumption, &self.stats).into_iter().collect(),
+            aggregated_series: self.stats.aggregated_series(),
+            topics: self.metadata.topics.len(),
+            groups: self.metadata.groups.len(),
+            incoming: incoming_of_other_topics(&self.metadata, &self.stats),
+            outgoing: outgoing_of_other_pairs(&self.consumption, &self.stats).into_iter().collect(),
             transactions,
-            producers: producers(self.clients.producers.iter().map(|(_, members)| members)),
+            producers: producer_connections(self.clients.producers.iter().map(|(_, members)| members)),
             consumers: Vec::new(),
             lags: Vec::new(),
             store: self.turn.view.usage(),
             timers,
             timers_by_topic,
             puts_failed: self.stats.put_failed,
-            pulls_missed: self.stats.missed.total(),
+            pulls_missed: self.stats.pulls_missed.total(),
             put_latency: self.stats.put_latency().clone(),
-            creations: self.catalogue.creations.times().collect(),
-            held_pulls: self.consumption.pending_pulls.len() + self.pops.held(),
-            pops: self.pops.figures(now),
-            flush_waiters: self.answers.waiters.len(),
-            replicas_in_sync: self.leadership.replicas_in_sync(&self.turn),
-            replicas_expected: self.leadership.replicas_expected(&self.turn),
-            replica_lags: self.leadership.replica_lags(&self.turn),
-            following: self.turn.is_slave().then_some(self.leadership.replicas.following.is_some()),
-            acting: self.leadership.part.is_acting(),
-            raft: self.leadership.raft_status(),
+            creation_latency: self.metadata.creation_latency.times().collect(),
+            held_pulls: self.consumption.pending_pulls.len() + self.pop.held_poll_count(),
+            pops: self.pop.metrics(now),
+            flush_waiters: self.responses.waiters.len(),
+            replicas_in_sync: self.ha.replicas_in_sync(&self.turn),
+            replicas_expected: self.ha.replicas_expected(&self.turn),
+            replica_lags: self.ha.replica_lags(&self.turn),
+            is_connected_to_master: self.turn.is_slave().then_some(self.ha.links.following.is_some()),
+            is_acting_master: self.ha.group.is_acting(),
+            raft: self.ha.raft_status(),
         };
         (snapshot, cursor)
     }
 
     /// The next piece, and where the one behind it begins; none after the last.
     #[must_use]
-    pub fn look(&mut self, cursor: Cursor) -> (Piece, Option<Cursor>) {
-        let mut piece = Piece::default();
+    pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
+        let mut chunk = SnapshotChunk::default();
         let next = match cursor {
-            Cursor::Topics(mut topics) => {
-                let now = topics.split_off(topics.len().saturating_sub(PIECE_MAX));
-                for topic in &now {
-                    expect_topic(&self.catalogue, &mut self.stats, &self.turn, topic);
-                    incoming(&self.catalogue, &self.stats, topic, &mut piece.incoming);
+            SnapshotCursor::Topics(mut topics) => {
+                let batch = topics.split_off(topics.len().saturating_sub(CHUNK_SIZE_MAX));
+                for topic in &batch {
+                    preregister_topic(&self.metadata, &mut self.stats, &self.turn, topic);
+                    collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
                 }
-                if topics.is_empty() { Cursor::Offsets(None) } else { Cursor::Topics(topics) }
+                if topics.is_empty() { SnapshotCursor::Offsets(None) } else { SnapshotCursor::Topics(topics) }
             }
-            Cursor::Offsets(after) => match self.consumed(after.as_ref(), &mut piece.consumed) {
-                Some(last) => Cursor::Offsets(Some(last)),
-                None => Cursor::Groups(None),
+            SnapshotCursor::Offsets(after) => match self.collect_progress(after.as_ref(), &mut chunk.progress) {
+                Some(last) => SnapshotCursor::Offsets(Some(last)),
+                None => SnapshotCursor::Groups(None),
             },
-            Cursor::Groups(after) => match self.consumers(after.as_ref(), &mut piece) {
-                Some(last) => Cursor::Groups(Some(last)),
-                None => Cursor::Outgoing(None),
+            SnapshotCursor::Groups(after) => match self.collect_consumers(after.as_ref(), &mut chunk) {
+                Some(last) => SnapshotCursor::Groups(Some(last)),
+                None => SnapshotCursor::Outgoing(None),
             },
-            Cursor::Outgoing(after) => {
-                match outgoing(&self.catalogue, &self.stats, after.as_ref(), &mut piece.outgoing) {
-                    Some(last) => Cursor::Outgoing(Some(last)),
-                    None => return (piece, None),
+            SnapshotCursor::Outgoing(after) => {
+                match collect_outgoing(&self.metadata, &self.stats, after.as_ref(), &mut chunk.outgoing) {
+                    Some(last) => SnapshotCursor::Outgoing(Some(last)),
+                    None => return (chunk, None),
                 }
             }
         };
-        (piece, Some(next))
+        (chunk, Some(next))
     }
 
     /// How far the groups behind `after` have come, by what they have committed.
-    fn consumed(&mut self, after: Option<&TopicGroup>, found: &mut Vec<Consumed>) -> Option<TopicGroup> {
-        if !self.leadership.tells_lag(&self.turn) {
+    fn collect_progress(&mut self, after: Option<&TopicGroup>, progress: &mut Vec<GroupProgress>) -> Option<TopicGroup> {
+        if !self.ha.reports_lag(&self.turn) {
             return None;
         }
         let mut last = None;
-        for (pair, committed, handed_out) in self.consumption.offsets.behind(after).take(PIECE_MAX) {
+        for (pair, committed, delivered) in self.consumption.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
             // Who consumes other topics now has left this one. A consumer that is told its queues subscribes to nothing.
@@ -143,69 +143,69 @@ impl Core {
                 let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
-            if !has_left && (group.is_some() || self.catalogue.groups.get(&pair.group).is_some()) {
-                found.extend(self.consumed_by(pair, group, Some(committed), handed_out));
+            if !has_left && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
+                progress.extend(self.group_progress(pair, group, Some(committed), delivered));
             }
         }
-        expect_pairs(&self.consumption, &mut self.stats, &self.turn, found);
+        preregister_pairs(&self.consumption, &mut self.stats, &self.turn, progress);
         last
     }
 
     /// The groups behind `after`: their consumers, and how far they have come in topics of which they have committed nothing.
-    fn consumers(&mut self, after: Option<&Arc<str>>, piece: &mut Piece) -> Option<Arc<str>> {
+    fn collect_consumers(&mut self, after: Option<&Arc<str>>, chunk: &mut SnapshotChunk) -> Option<Arc<str>> {
         let mut last = None;
-        for (name, group) in self.clients.consumers.last_known_after(after).take(PIECE_MAX) {
+        for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(Arc::clone(name));
-            piece.consumers.extend(connections(name, group));
-            if !self.leadership.tells_lag(&self.turn) {
+            chunk.consumers.extend(connections(name, group));
+            if !self.ha.reports_lag(&self.turn) {
                 continue;
             }
             for topic in group.subscriptions.keys() {
-                let Some((topic, _)) = self.catalogue.topics.get(topic) else { continue };
+                let Some((topic, _)) = self.metadata.topics.get(topic) else { continue };
                 let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(name) };
-                if !self.consumption.offsets.has(&pair) {
-                    let handed_out = self.consumption.offsets.handed_out(&pair);
-                    piece.consumed.extend(self.consumed_by(&pair, Some(group), None, handed_out));
+                if !self.consumption.offsets.contains(&pair) {
+                    let delivered = self.consumption.offsets.pull_offsets(&pair);
+                    chunk.progress.extend(self.group_progress(&pair, Some(group), None, delivered));
                 }
             }
         }
-        expect_pairs(&self.consumption, &mut self.stats, &self.turn, &piece.consumed);
+        preregister_pairs(&self.consumption, &mut self.stats, &self.turn, &chunk.progress);
         last
     }
 
-    fn consumed_by(
+    fn group_progress(
         &self,
         pair: &TopicGroup,
         group: Option<&ConsumerGroup>,
         committed: Option<&QueueOffsets>,
-        handed_out: Option<&QueueOffsets>,
-    ) -> Option<Consumed> {
-        let (name, topic) = self.catalogue.topics.get(lite::topic_of(&pair.topic))?;
+        delivered: Option<&QueueOffsets>,
+    ) -> Option<GroupProgress> {
+        let (name, topic) = self.metadata.topics.get(lite::topic_of(&pair.topic))?;
         if topic.perm & i32::from(self.turn.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
-        let begin = match group {
+        let default_offset = match group {
             // Its members keep their offsets themselves, and some that pull do.
-            Some(group) if group.message_model == MessageModel::Broadcasting => Begin::End,
-            Some(group) if group.consume_type == ConsumeType::ConsumeActively => Begin::HandedOut,
-            _ => Begin::Start,
+            Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::End,
+            Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
+            _ => DefaultOffset::Start,
         };
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
         let popped = match is_lite {
             true => self.lite.in_flight(pair),
-            false => self.pops.leases().map(|leases| leases.in_flight(pair, committed)),
+            false => self.pop.leases().map(|leases| leases.in_flight(pair, committed)),
         };
-        Some(Consumed {
+        Some(GroupProgress {
             pair: pair.clone(),
-            is_system: is_system(&self.catalogue, &pair.topic, &pair.group),
+            is_system: is_system(&self.metadata, &pair.topic, &pair.group),
             is_lite,
             // Lite consumers read none of the parent's own queues.
             queues: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
-            handed_out: handed_out.cloned().unwrap_or_default(),
+            delivered: delivered.cloned().unwrap_or_default(),
             popped: popped.unwrap_or_default(),
-            begin,
+            default_offset,
         })
     }
 }
@@ -213,14 +213,14 @@ impl Core {
 impl Leadership {
     /// Whether the lag of consumers is told here: where they consume. That is one broker of a group; a copy tells it only while its master is
     /// away.
-    fn tells_lag(&self, turn: &Turn) -> bool {
-        self.delivers(turn) || turn.is_slave() && self.log.member.is_none() && self.original() == Original::Away
+    fn reports_lag(&self, turn: &Turn) -> bool {
+        self.is_delivering(turn) || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }
 
 /// Pairs of topic and group with offsets.
-pub(crate) fn pairs(consumption: &Consumption) -> usize {
-    consumption.offsets.pairs()
+pub(crate) fn topic_group_count(consumption: &Consumption) -> usize {
+    consumption.offsets.pair_count()
 }
 
 fn is_system(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
@@ -228,49 +228,49 @@ fn is_system(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
 }
 
 /// Its first messages are to be seen as a growth from 0. When there are more topics than places, these are for topics that hold messages.
-fn expect_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
+fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
     let Some((topic, config)) = catalogue.topics.get(topic) else { return };
-    let (are_few, view) = (catalogue.topics.len() <= TOPICS_SHOWN_MAX, &turn.view);
-    let holds_some = |queue| {
+    let (all_fit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
+    let has_messages = |queue| {
         let range = view.queue_range(topic, QueueId(queue));
         range.min < range.max
     };
-    stats.expect_topic(topic, || {
-        expected_kind(topic, config).is_some() && (are_few || (0..config.write_queue_nums).any(holds_some))
+    stats.preregister_topic(topic, || {
+        expected_kind(topic, config).is_some() && (all_fit || (0..config.write_queue_nums).any(has_messages))
     });
 }
 
-fn incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
-    let Some(stats) = stats.topic(topic).filter(|stats| stats.is_shown()) else { return };
+fn collect_incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
+    let Some(stats) = stats.topic(topic).filter(|stats| stats.has_own_series()) else { return };
     let expected = catalogue.topics.get(topic).and_then(|(topic, config)| expected_kind(topic, config));
     for kind in MessageKind::ALL {
-        let of_kind = stats.of_kind(kind);
-        if of_kind.messages > 0 || expected == Some(kind) {
-            counts.push(topic_counts(topic, catalogue.is_system_topic(topic), kind, of_kind));
+        let kind_counts = stats.counts_for(kind);
+        if kind_counts.messages > 0 || expected == Some(kind) {
+            counts.push(topic_counts(topic, catalogue.is_system_topic(topic), kind, kind_counts));
         }
     }
 }
 
 /// What was stored in topics that have no series of their own; there before the first of them.
-fn incoming_of_others(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
+fn incoming_of_other_topics(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
     let others = stats.other_topics();
-    if catalogue.topics.len() < TOPICS_SHOWN_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
+    if catalogue.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
         return Vec::new();
     }
     let topic: Arc<str> = OTHERS.into();
     MessageKind::ALL.map(|kind| topic_counts(&topic, false, kind, others[kind as usize])).into()
 }
 
-fn outgoing(
+fn collect_outgoing(
     catalogue: &Catalogue,
     stats: &Stats,
     after: Option<&TopicGroup>,
     counts: &mut Vec<GroupCounts>,
 ) -> Option<TopicGroup> {
     let mut last = None;
-    for (pair, stats) in stats.groups(after).take(PIECE_MAX) {
+    for (pair, stats) in stats.groups(after).take(CHUNK_SIZE_MAX) {
         last = Some(pair);
-        if stats.is_shown() {
+        if stats.has_own_series() {
             counts.push(GroupCounts {
                 topic: Arc::clone(&pair.topic),
                 group: Arc::clone(&pair.group),
@@ -284,20 +284,20 @@ fn outgoing(
 }
 
 /// What became of messages of pairs that have no series of their own; there before the first of them.
-fn outgoing_of_others(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
+fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
-    let few = consumption.offsets.pairs() < PAIRS_SHOWN_MAX / 2 && totals == GroupTotals::default();
+    let is_unneeded = consumption.offsets.pair_count() < PAIR_SERIES_MAX / 2 && totals == GroupTotals::default();
     let counts =
         || GroupCounts { topic: OTHERS.into(), group: OTHERS.into(), is_retry: false, is_system: false, totals };
-    (!few).then(counts)
+    (!is_unneeded).then(counts)
 }
 
 /// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
-fn expect_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, consumed: &[Consumed]) {
-    let (are_few, view) = (consumption.offsets.pairs() <= PAIRS_SHOWN_MAX, &turn.view);
-    for Consumed { pair, committed, .. } in consumed.iter().filter(|one| lite::split(&one.pair.topic).is_none()) {
-        let is_there = |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
-        stats.expect_pair(pair, || are_few || committed.iter().any(is_there));
+fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
+    let (all_fit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
+    for GroupProgress { pair, committed, .. } in progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none()) {
+        let has_consumed = |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
+        stats.preregister_pair(pair, || all_fit || committed.iter().any(has_consumed));
     }
 }
 
@@ -321,7 +321,7 @@ fn topic_counts(topic: &Arc<str>, is_system: bool, kind: MessageKind, counts: Ki
 }
 
 fn connections<'a>(name: &'a Arc<str>, group: &'a ConsumerGroup) -> impl Iterator<Item = ConsumerConnections> + 'a {
-    by_client(&group.members).into_iter().map(|((language, version), connections)| ConsumerConnections {
+    count_by_client_version(&group.members).into_iter().map(|((language, version), connections)| ConsumerConnections {
         group: Arc::clone(name),
         consume_type: group.consume_type,
         message_model: group.message_model,
@@ -338,10 +338,10 @@ fn is_system_group(group: &str) -> bool {
     group.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
-fn producers<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConnections> {
+fn producer_connections<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConnections> {
     let mut counts: BTreeMap<(u8, i32), usize> = BTreeMap::new();
     for members in groups {
-        for (client, count) in by_client(members) {
+        for (client, count) in count_by_client_version(members) {
             *counts.entry(client).or_default() += count;
         }
     }
@@ -350,7 +350,7 @@ fn producers<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConne
 }
 
 /// Members by language and version.
-fn by_client(members: &Members) -> BTreeMap<(u8, i32), usize> {
+fn count_by_client_version(members: &Members) -> BTreeMap<(u8, i32), usize> {
     let mut counts = BTreeMap::new();
     for member in members.values() {
         *counts.entry((member.language, member.version)).or_default() += 1;

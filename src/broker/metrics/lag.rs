@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{lite, topic_name};
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
-use super::snapshot::{OTHERS, PAIRS_SHOWN_MAX};
+use super::snapshot::{OTHERS, PAIR_SERIES_MAX};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 
 /// `rocketmq_consumer_lag_messages` and the series beside it.
@@ -49,34 +49,34 @@ impl GroupLag {
 
 /// How far a group has come in a topic.
 #[derive(Clone, Debug)]
-pub(crate) struct Consumed {
+pub(crate) struct GroupProgress {
     pub(crate) pair: TopicGroup,
     pub(crate) is_system: bool,
     /// It is a part of what the group has of a parent of lite topics.
     pub(crate) is_lite: bool,
     pub(crate) queues: i32,
     pub(crate) committed: QueueOffsets,
-    pub(crate) handed_out: QueueOffsets,
+    pub(crate) delivered: QueueOffsets,
     /// Of queues that it pops, where an offset does not say what is acknowledged.
     pub(crate) popped: BTreeMap<QueueId, InFlight>,
     /// Where it is in queues of which it has committed nothing.
-    pub(crate) begin: Begin,
+    pub(crate) default_offset: DefaultOffset,
 }
 
 /// Where a group is in a queue of which it has committed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum DefaultOffset {
     /// Where a new group begins: at the first message if nothing has expired.
     Start,
     /// It has what it was given, and keeps its offsets elsewhere.
-    HandedOut,
+    Delivered,
     /// Nobody knows.
     End,
 }
 
-impl Consumed {
+impl GroupProgress {
     /// What is left for the group. Without patience an age may be missing; the second value says so.
-    pub(crate) fn lag(&self, view: &View, now: Millis, patience: Patience) -> (GroupLag, bool) {
+    pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> (GroupLag, bool) {
         let TopicGroup { topic, group } = &self.pair;
         let mut lag = GroupLag {
             group: Arc::clone(group),
@@ -92,23 +92,23 @@ impl Consumed {
         let mut is_cold = false;
         for queue in (0..self.queues).map(QueueId) {
             let range = view.queue_range(topic, queue);
-            let handed_out = self.handed_out.get(&queue).copied();
-            let begin = match self.begin {
-                Begin::Start if range.min.0 == 0 => range.min,
-                Begin::HandedOut => handed_out.unwrap_or(range.max),
-                Begin::Start | Begin::End => range.max,
+            let delivered = self.delivered.get(&queue).copied();
+            let default_offset = match self.default_offset {
+                DefaultOffset::Start if range.min.0 == 0 => range.min,
+                DefaultOffset::Delivered => delivered.unwrap_or(range.max),
+                DefaultOffset::Start | DefaultOffset::End => range.max,
             };
-            let at = self.committed.get(&queue).copied().unwrap_or(begin).max(range.min).min(range.max);
-            let given = handed_out.unwrap_or(at).max(at).min(range.max);
-            let (at, given, in_flight) = self.popped.get(&queue).map_or((at, given, given - at), |popped| {
+            let consumed_offset = self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);
+            let delivered_offset = delivered.unwrap_or(consumed_offset).max(consumed_offset).min(range.max);
+            let (consumed_offset, delivered_offset, in_flight) = self.popped.get(&queue).map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
                 (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
             });
-            lag.lag_messages += range.max - given + in_flight;
+            lag.lag_messages += range.max - delivered_offset + in_flight;
             lag.inflight_messages += in_flight;
-            lag.ready_messages += range.max - given;
-            let mut older = |age: &mut Option<i64>, first: QueueOffset| {
+            lag.ready_messages += range.max - delivered_offset;
+            let mut update_age = |age: &mut Option<i64>, first: QueueOffset| {
                 if first < range.max {
-                    match view.store_time(topic, queue, first, patience) {
+                    match view.store_time(topic, queue, first, read_mode) {
                         Ok(Some(stored)) => *age = age.map(|age| age.max(now.since(stored))),
                         Err(ReadError::WouldBlock) => (*age, is_cold) = (None, true),
                         // It was deleted just now, or is damaged: the other queues tell.
@@ -116,8 +116,8 @@ impl Consumed {
                     }
                 }
             };
-            older(&mut lag.lag_millis, at);
-            older(&mut lag.queueing_millis, given);
+            update_age(&mut lag.lag_millis, consumed_offset);
+            update_age(&mut lag.queueing_millis, delivered_offset);
         }
         (lag, is_cold)
     }
@@ -125,37 +125,37 @@ impl Consumed {
 
 /// Which pairs of topic and group have series of their own. One that has a place keeps it for as long as it is there.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
-    taken: BTreeSet<TopicGroup>,
+pub(crate) struct SeriesSlots {
+    assigned: BTreeSet<TopicGroup>,
     seen: BTreeSet<TopicGroup>,
 }
 
 /// The lags of one look at all groups.
-pub(crate) struct Lags<'a> {
-    places: &'a mut Places,
-    own: Vec<GroupLag>,
+pub(crate) struct LagAggregator<'a> {
+    slots: &'a mut SeriesSlots,
+    individual: Vec<GroupLag>,
     /// Of the other topics of a group, and of the other groups.
     others: BTreeMap<Arc<str>, GroupLag>,
 }
 
-impl<'a> Lags<'a> {
-    pub(crate) fn new(places: &'a mut Places) -> Lags<'a> {
-        places.seen.clear();
-        Lags { places, own: Vec::new(), others: BTreeMap::new() }
+impl<'a> LagAggregator<'a> {
+    pub(crate) fn new(slots: &'a mut SeriesSlots) -> LagAggregator<'a> {
+        slots.seen.clear();
+        LagAggregator { slots, individual: Vec::new(), others: BTreeMap::new() }
     }
 
     /// Adds the lag of a pair. Places are for pairs with a lag first; `has_room` says that there are enough for all.
-    pub(crate) fn add(&mut self, lag: GroupLag, has_room: bool) {
+    pub(crate) fn add(&mut self, lag: GroupLag, all_pairs_fit: bool) {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
-        let Places { taken, seen } = &mut *self.places;
-        let is_wanted = has_room || lag.lag_messages > 0;
-        if taken.contains(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
+        let SeriesSlots { assigned: taken, seen } = &mut *self.slots;
+        let is_wanted = all_pairs_fit || lag.lag_messages > 0;
+        if taken.contains(&pair) || is_wanted && taken.len() < PAIR_SERIES_MAX {
             taken.insert(pair.clone());
             seen.insert(pair);
-            self.own.push(lag);
+            self.individual.push(lag);
             return;
         }
-        let fits = self.others.len() < PAIRS_SHOWN_MAX || self.others.contains_key(&lag.group);
+        let fits = self.others.len() < PAIR_SERIES_MAX || self.others.contains_key(&lag.group);
         let others: Arc<str> = OTHERS.into();
         let group = if fits { Arc::clone(&lag.group) } else { Arc::clone(&others) };
         match self.others.get_mut(&group) {
@@ -169,16 +169,16 @@ impl<'a> Lags<'a> {
 
     /// All of them; the places of pairs that are gone are free again.
     pub(crate) fn finish(self) -> Vec<GroupLag> {
-        self.places.taken = std::mem::take(&mut self.places.seen);
-        self.own.into_iter().chain(self.others.into_values()).collect()
+        self.slots.assigned = std::mem::take(&mut self.slots.seen);
+        self.individual.into_iter().chain(self.others.into_values()).collect()
     }
 }
 
 /// Where the lag of a pair stands: in series of its own, else in the sum of its group, else in that of the other groups.
-pub(super) fn place_of<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
-    let places = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
-    let stands_at = |place| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == place);
-    let found = places.into_iter().find_map(stands_at)?;
+pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
+    let candidates = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
+    let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);
+    let found = candidates.into_iter().find_map(index_of)?;
     lags.get_mut(found)
 }
 
@@ -201,50 +201,50 @@ mod tests {
     }
 
     /// One look; the lags that have no series of their own.
-    fn look(places: &mut Places, all: impl Iterator<Item = GroupLag>) -> Vec<(String, i64, Option<i64>)> {
-        let mut lags = Lags::new(places);
+    fn collect_overflow(slots: &mut SeriesSlots, all: impl Iterator<Item = GroupLag>) -> Vec<(String, i64, Option<i64>)> {
+        let mut lags = LagAggregator::new(slots);
         all.for_each(|lag| lags.add(lag, false));
         let others = lags.finish().into_iter().filter(|lag| &*lag.topic == OTHERS);
         others.map(|lag| (lag.group.to_string(), lag.lag_messages, lag.lag_millis)).collect()
     }
 
     #[test]
-    fn what_has_no_series_of_its_own_is_in_the_sum_of_its_group() {
-        let mut places = Places::default();
-        let first = (0..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 1));
-        let more = [lag(PAIRS_SHOWN_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
+    fn lag_beyond_the_series_limit_is_summed_per_group() {
+        let mut slots = SeriesSlots::default();
+        let first = (0..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 1));
+        let more = [lag(PAIR_SERIES_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
         let sums = [("g0".to_owned(), 4, Some(4)), ("g1".to_owned(), 10, Some(7))];
-        assert_eq!(look(&mut places, first.chain(more.clone())), sums);
+        assert_eq!(collect_overflow(&mut slots, first.chain(more.clone())), sums);
         // Those that came first keep their places, whoever is there besides.
-        let rest = (1..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 0));
-        assert_eq!(look(&mut places, more.into_iter().chain(rest)), sums);
+        let rest = (1..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0));
+        assert_eq!(collect_overflow(&mut slots, more.into_iter().chain(rest)), sums);
         // The places of those that are gone are free at the next look.
-        let rest = || (2..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
-        assert_eq!(look(&mut places, rest()), [("g1".to_owned(), 6, Some(6))]);
-        assert_eq!(look(&mut places, rest()), []);
+        let rest = || (2..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
+        assert_eq!(collect_overflow(&mut slots, rest()), [("g1".to_owned(), 6, Some(6))]);
+        assert_eq!(collect_overflow(&mut slots, rest()), []);
     }
 
     #[test]
-    fn so_many_groups_have_a_sum_and_the_others_one_together() {
-        let mut places = Places::default();
-        let all = (0..2 * PAIRS_SHOWN_MAX + 3).map(|group| lag(0, group, 2));
-        let others = look(&mut places, all);
-        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (PAIRS_SHOWN_MAX + 1, 4_006));
+    fn groups_beyond_the_limit_share_one_sum() {
+        let mut slots = SeriesSlots::default();
+        let all = (0..2 * PAIR_SERIES_MAX + 3).map(|group| lag(0, group, 2));
+        let others = collect_overflow(&mut slots, all);
+        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (PAIR_SERIES_MAX + 1, 4_006));
         assert!(others.contains(&(OTHERS.to_owned(), 6, Some(2))));
     }
 
     #[test]
-    fn a_lag_is_found_where_it_was_added() {
-        let mut places = Places::default();
-        let mut lags = Lags::new(&mut places);
-        (0..2 * PAIRS_SHOWN_MAX + 3).for_each(|group| lags.add(lag(0, group, 2), false));
+    fn find_series_returns_the_series_that_a_lag_was_added_to() {
+        let mut slots = SeriesSlots::default();
+        let mut lags = LagAggregator::new(&mut slots);
+        (0..2 * PAIR_SERIES_MAX + 3).for_each(|group| lags.add(lag(0, group, 2), false));
         let mut lags = lags.finish();
         let mut check = |group: usize, expected: (&str, &str)| {
-            let found = place_of(&mut lags, &lag(0, group, 0)).unwrap();
+            let found = find_series(&mut lags, &lag(0, group, 0)).unwrap();
             assert_eq!((&*found.group, &*found.topic), expected);
         };
         check(5, ("g5", "t0"));
-        check(PAIRS_SHOWN_MAX + 5, ("g2005", OTHERS));
-        check(2 * PAIRS_SHOWN_MAX + 2, (OTHERS, OTHERS));
+        check(PAIR_SERIES_MAX + 5, ("g2005", OTHERS));
+        check(2 * PAIR_SERIES_MAX + 2, (OTHERS, OTHERS));
     }
 }

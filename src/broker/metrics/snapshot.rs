@@ -16,16 +16,16 @@ use crate::quorum::RaftStatus;
 use crate::store::Usage;
 use crate::store::timers;
 
-use super::lag::Consumed;
+use super::lag::GroupProgress;
 pub use super::lag::GroupLag;
 pub use super::stats::{
-    GroupTotals, MessageKind, PAIRS_SHOWN_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, Sizes, TOPICS_SHOWN_MAX,
+    GroupTotals, MessageKind, PAIR_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram, TOPIC_SERIES_MAX,
 };
-pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, Creation, CreationTimes};
+pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationKind, CreationHistogram};
 use crate::broker::offsets::TopicGroup;
 
 /// Topic and group of what has no series of its own, so that the page does not grow with the number of topics
-/// ([`TOPICS_SHOWN_MAX`], [`PAIRS_SHOWN_MAX`]). No topic can have this name.
+/// ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). No topic can have this name.
 pub const OTHERS: &str = "(others)";
 
 /// Everything the process shows of one broker.
@@ -38,19 +38,19 @@ pub struct Snapshot {
     /// Where clients find it.
     pub address: SocketAddr,
     /// When these figures were taken.
-    pub taken: Millis,
+    pub taken_at: Millis,
     /// When the broker was started, its store already open.
-    pub started: Millis,
+    pub started_at: Millis,
     /// `brokerPermission`: 2 write, 4 read, 6 both.
     pub permission: i32,
     /// Why it takes no more messages.
-    pub failed: Option<String>,
+    pub failure: Option<String>,
     /// Whether messages are stored here now.
-    pub takes_messages: bool,
+    pub accepts_messages: bool,
     /// Whether it does what it is there for.
     pub is_up: bool,
     /// Topics, and pairs of topic and group, without series of their own.
-    pub left_out: usize,
+    pub aggregated_series: usize,
     /// Topics, those of the system included.
     pub topics: usize,
     /// Consumer groups with settings.
@@ -61,7 +61,7 @@ pub struct Snapshot {
     /// Messages handed out and given back.
     pub outgoing: Vec<GroupCounts>,
     /// Transactions by topic; without a name, of [`OTHERS`].
-    pub transactions: Vec<(Option<Arc<str>>, super::transactions::Counts)>,
+    pub transactions: Vec<(Option<Arc<str>>, super::transactions::TransactionCounts)>,
     /// Connections of producers.
     pub producers: Vec<ProducerConnections>,
     /// Connections of consumers.
@@ -71,7 +71,7 @@ pub struct Snapshot {
     /// Positions and sizes of the store.
     pub store: Usage,
     /// Its timer wheel, if it has one.
-    pub timers: Option<Arc<timers::Figures>>,
+    pub timers: Option<Arc<timers::WheelMetrics>>,
     /// The timers of topics.
     pub timers_by_topic: Vec<(Arc<str>, timers::TopicTimers)>,
     /// Sends the store refused.
@@ -81,11 +81,11 @@ pub struct Snapshot {
     /// How long puts took.
     pub put_latency: PutLatency,
     /// How long administrators waited for topics and groups: what, whether it succeeded, how long.
-    pub creations: Vec<(Creation, bool, CreationTimes)>,
+    pub creation_latency: Vec<(CreationKind, bool, CreationHistogram)>,
     /// Pulls that wait for a message.
     pub held_pulls: usize,
     /// None where nobody pops.
-    pub pops: Option<PopFigures>,
+    pub pops: Option<PopMetrics>,
     /// Answers that wait for a sync or for followers.
     pub flush_waiters: usize,
     /// Followers that keep up.
@@ -95,9 +95,9 @@ pub struct Snapshot {
     /// Each follower, those that are away too, and how many bytes it is behind.
     pub replica_lags: BTreeMap<String, i64>,
     /// Whether the link to the leader stands; none of a master.
-    pub following: Option<bool>,
+    pub is_connected_to_master: Option<bool>,
     /// Whether it acts for its master.
-    pub acting: bool,
+    pub is_acting_master: bool,
     /// What a member of a DLedger group is.
     pub raft: Option<RaftStatus>,
 }
@@ -116,7 +116,7 @@ pub struct TopicCounts {
     /// Their bytes.
     pub bytes: u64,
     /// Mean size of the messages of each put.
-    pub sizes: Sizes,
+    pub sizes: SizeHistogram,
 }
 
 /// `rocketmq_messages_out_total`, `rocketmq_throughput_out_total`, `mqcontainer_sent_back_messages_total`,
@@ -167,7 +167,7 @@ pub struct ConsumerConnections {
 
 /// What is to be looked at next.
 #[derive(Debug)]
-pub enum Cursor {
+pub enum SnapshotCursor {
     /// What was stored in these topics.
     Topics(Vec<Arc<str>>),
     /// How far groups have come, behind this one.
@@ -180,16 +180,16 @@ pub enum Cursor {
 
 /// A piece of the figures.
 #[derive(Debug, Default)]
-pub struct Piece {
+pub struct SnapshotChunk {
     pub(crate) incoming: Vec<TopicCounts>,
     pub(crate) outgoing: Vec<GroupCounts>,
     pub(crate) consumers: Vec<ConsumerConnections>,
-    pub(crate) consumed: Vec<Consumed>,
+    pub(crate) progress: Vec<GroupProgress>,
 }
 
 /// Of one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PopFigures {
+pub struct PopMetrics {
     /// Checkpoints with messages in flight.
     pub checkpoints: usize,
     /// Those whose time is over and whose messages are not in their retry topics yet.

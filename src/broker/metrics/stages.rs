@@ -19,7 +19,7 @@ pub struct Histogram {
 
 /// The stages of one broker's requests.
 #[derive(Debug, Default)]
-pub struct Stages {
+pub struct StageMetrics {
     /// From the arrival of a request to the actor's taking it.
     pub queue: Histogram,
     /// One write of all appends of a batch.
@@ -33,37 +33,37 @@ pub struct Stages {
     /// Appends, each a message or a client's batch, written in one write.
     pub appends: Histogram,
     /// When the last batch began, in milliseconds of monotonic time.
-    began: AtomicU64,
+    turn_started_at: AtomicU64,
     /// Until when a write to the log may last before sends are refused, in milliseconds of monotonic time; 0 while none runs.
-    write_until: AtomicU64,
+    write_deadline: AtomicU64,
 }
 
-impl Stages {
+impl StageMetrics {
     /// A batch begins, if only an empty one: an idle broker has one a second.
-    pub(crate) fn begin(&self, now: Duration) {
-        self.began.store(millis(now), Ordering::Relaxed);
+    pub(crate) fn on_turn_started(&self, now: Duration) {
+        self.turn_started_at.store(millis(now), Ordering::Relaxed);
     }
 
     /// A write to the log begins, and should have ended by then.
-    pub(crate) fn write_begins(&self, until: Duration) {
-        self.write_until.store(millis(until).max(1), Ordering::Relaxed);
+    pub(crate) fn on_write_started(&self, deadline: Duration) {
+        self.write_deadline.store(millis(deadline).max(1), Ordering::Relaxed);
     }
 
     /// It has ended.
-    pub(crate) fn write_ends(&self) {
-        self.write_until.store(0, Ordering::Relaxed);
+    pub(crate) fn on_write_finished(&self) {
+        self.write_deadline.store(0, Ordering::Relaxed);
     }
 
     /// Whether a write to the log lasts too long (Java: `isOSPageCacheBusy`).
-    pub(crate) fn is_stuck(&self, now: Duration) -> bool {
-        let until = self.write_until.load(Ordering::Relaxed);
-        until != 0 && millis(now) >= until
+    pub(crate) fn is_write_stalled(&self, now: Duration) -> bool {
+        let deadline = self.write_deadline.load(Ordering::Relaxed);
+        deadline != 0 && millis(now) >= deadline
     }
 
     /// For how long no batch has begun. More than a few seconds mean that its disk hangs.
     #[must_use]
-    pub fn silent(&self, now: Duration) -> Duration {
-        Duration::from_millis(millis(now).saturating_sub(self.began.load(Ordering::Relaxed)))
+    pub fn time_since_last_turn(&self, now: Duration) -> Duration {
+        Duration::from_millis(millis(now).saturating_sub(self.turn_started_at.load(Ordering::Relaxed)))
     }
 }
 
@@ -78,12 +78,12 @@ impl Histogram {
         self.sum.fetch_add(sum, Ordering::Relaxed);
     }
 
-    pub(crate) fn time(&self, took: Duration) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    pub(crate) fn record_duration(&self, elapsed: Duration) {
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         self.record(&MICROS_BOUNDS, nanos / 1_000, nanos);
     }
 
-    pub(crate) fn size(&self, size: usize) {
+    pub(crate) fn record_size(&self, size: usize) {
         self.record(&BATCH_BOUNDS, size as u64, size as u64);
     }
 
@@ -111,11 +111,11 @@ mod tests {
     }
 
     #[test]
-    fn a_value_on_the_bound_is_below_it() {
-        check(|sizes| sizes.size(1), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 1);
-        check(|sizes| sizes.size(3), [0, 0, 1, 0, 0, 0, 0, 0, 0, 0], 3);
-        check(|sizes| sizes.size(512), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 512);
-        check(|times| times.time(Duration::from_nanos(20_999)), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 20_999);
-        check(|times| times.time(Duration::from_secs(3)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 3_000_000_000);
+    fn bucket_upper_bounds_are_inclusive() {
+        check(|sizes| sizes.record_size(1), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 1);
+        check(|sizes| sizes.record_size(3), [0, 0, 1, 0, 0, 0, 0, 0, 0, 0], 3);
+        check(|sizes| sizes.record_size(512), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 512);
+        check(|times| times.record_duration(Duration::from_nanos(20_999)), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 20_999);
+        check(|times| times.record_duration(Duration::from_secs(3)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 3_000_000_000);
     }
 }

@@ -11,7 +11,7 @@ pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 4
 
 /// Transactions of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct TransactionCounts {
     /// Open now.
     pub open: u64,
     /// Committed, in each bucket of [`FINISH_MILLIS_BOUNDS`] and above.
@@ -21,25 +21,25 @@ pub struct Counts {
     /// Rolled back.
     pub rollbacks: u64,
     /// Checked too often.
-    pub given_up: u64,
+    pub discarded: u64,
 }
 
-impl Counts {
-    pub(crate) fn commit(&mut self, took_millis: i64) {
-        let millis = u64::try_from(took_millis).unwrap_or(0);
+impl TransactionCounts {
+    pub(crate) fn record_commit(&mut self, elapsed_millis: i64) {
+        let millis = u64::try_from(elapsed_millis).unwrap_or(0);
         self.commits[FINISH_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
         self.finish_millis = self.finish_millis.saturating_add(millis);
     }
 }
 
 #[derive(Default)]
-pub(crate) struct TopicCounts {
-    topics: BTreeMap<Arc<str>, Counts>,
-    others: Option<Counts>,
+pub(crate) struct TransactionMetrics {
+    topics: BTreeMap<Arc<str>, TransactionCounts>,
+    others: Option<TransactionCounts>,
 }
 
-impl TopicCounts {
-    pub(crate) fn of(&mut self, topic: &Arc<str>) -> &mut Counts {
+impl TransactionMetrics {
+    pub(crate) fn counts_mut(&mut self, topic: &Arc<str>) -> &mut TransactionCounts {
         match self.topics.len() < TOPICS_MAX || self.topics.contains_key(topic) {
             true => self.topics.entry(Arc::clone(topic)).or_default(),
             false => self.others.get_or_insert_default(),
@@ -49,15 +49,15 @@ impl TopicCounts {
     /// Restarts the counters of a deleted topic. Its half messages stay counted until they leave the table.
     pub(crate) fn reset(&mut self, topic: &str) {
         if let Some(counts) = self.topics.get_mut(topic) {
-            *counts = Counts { open: counts.open, ..Counts::default() };
+            *counts = TransactionCounts { open: counts.open, ..TransactionCounts::default() };
         }
     }
 
-    pub(crate) fn close_all(&mut self) {
+    pub(crate) fn clear_open_counts(&mut self) {
         self.topics.values_mut().chain(&mut self.others).for_each(|counts| counts.open = 0);
     }
 
-    pub(crate) fn all(&self) -> Vec<(Option<Arc<str>>, Counts)> {
+    pub(crate) fn all(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         let named = self.topics.iter().map(|(topic, counts)| (Some(Arc::clone(topic)), *counts));
         named.chain(self.others.map(|counts| (None, counts))).collect()
     }

@@ -45,17 +45,17 @@ impl ConsumerOffsets {
         Ok(ConsumerOffsets {
             committed: table_from_file(file.offset_table),
             pulled: table_from_file(file.pull_offset_table),
-            is_javas: file.rewinds.is_none(),
+            is_java_format: file.rewinds.is_none(),
             rewinds: Rewinds::from_file(file.rewinds.unwrap_or_default()),
             version: file.data_version,
-            position: file.log_position.map(PhysicalOffset),
+            log_position: file.log_position.map(PhysicalOffset),
             ..ConsumerOffsets::default()
         })
     }
 
     /// How the file holds groups of light message queues.
-    pub fn sets_lmq_apart(&mut self, apart: bool) {
-        self.lmq_apart = apart;
+    pub fn set_separate_lmq_table(&mut self, separate: bool) {
+        self.separate_lmq_table = separate;
     }
 
     /// The file's content.
@@ -63,7 +63,7 @@ impl ConsumerOffsets {
     pub fn to_json(&self) -> Vec<u8> {
         let mut offset_table = table_to_file(&self.committed);
         let mut lmq_offset_table = BTreeMap::new();
-        if self.lmq_apart {
+        if self.separate_lmq_table {
             let is_lmq = |key: &str| key.split_once('@').is_some_and(|(_, group)| topic_name::is_lmq(group));
             for (key, queues) in offset_table.extract_if(.., |key, _| is_lmq(key)) {
                 lmq_offset_table.extend(queues.get(LMQ_QUEUE).map(|offset| (key, *offset)));
@@ -73,31 +73,31 @@ impl ConsumerOffsets {
             data_version: self.version,
             offset_table,
             lmq_offset_table,
-            log_position: self.position.map(|position| position.0),
+            log_position: self.log_position.map(|position| position.0),
             pull_offset_table: table_to_file(&self.pulled),
-            rewinds: self.position.is_none().then(|| self.rewinds.to_file()),
+            rewinds: self.log_position.is_none().then(|| self.rewinds.to_file()),
         })
     }
 
     /// Whether this is the younger one of two tables that a broker has written. Their versions say so, but for the last
     /// commits, which move groups forward.
     #[must_use]
-    pub fn is_younger_than(&self, other: &ConsumerOffsets) -> bool {
+    pub fn is_newer_than(&self, other: &ConsumerOffsets) -> bool {
         // Java counts from 0 again in a new file.
         let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
-        let further = |(key, queue): (TopicGroup, QueueId)| {
+        let compare_offsets = |(key, queue): (TopicGroup, QueueId)| {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
             Some(offset(self)?.cmp(&offset(other)?) as i64)
         };
-        let balance: i64 = entries(&self.committed).filter_map(further).sum();
+        let balance: i64 = entries(&self.committed).filter_map(compare_offsets).sum();
         let count = |table: &ConsumerOffsets| entries(&table.committed).count();
         version(self).cmp(&version(other)).then(balance.cmp(&0)).then(count(self).cmp(&count(other))).is_gt()
     }
 
     /// The table stood in another file until now, which is the older one from here on.
-    pub fn moved(&mut self, now: Millis) {
+    pub fn mark_migrated(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
-        self.changes.mark();
+        self.changes.record_change();
     }
 }
 

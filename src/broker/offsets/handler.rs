@@ -23,20 +23,20 @@ pub(crate) fn query_consumer_offset(
 ) -> Result<Command, Error> {
     let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
     if let Some(offset) = consumption.offsets.get(header.topic, header.consumer_group, header.queue_id) {
-        return Ok(offset_answer(offset));
+        return Ok(offset_response(offset));
     }
     if header.set_zero_if_not_found == Some(false) {
         return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
     }
     let range = turn.view.queue_range(header.topic, header.queue_id);
-    if range.min.0 == 0 && (range.max.0 > 0 || is_queue(catalogue, header.topic, header.queue_id)) {
-        return Ok(offset_answer(QueueOffset(0)));
+    if range.min.0 == 0 && (range.max.0 > 0 || is_readable_queue(catalogue, header.topic, header.queue_id)) {
+        return Ok(offset_response(QueueOffset(0)));
     }
     Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
 }
 
 /// Whether consumers may read this queue, which may never have had a message.
-fn is_queue(catalogue: &Catalogue, topic: &str, queue: QueueId) -> bool {
+fn is_readable_queue(catalogue: &Catalogue, topic: &str, queue: QueueId) -> bool {
     catalogue.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
 }
 
@@ -49,30 +49,30 @@ pub(crate) fn update_consumer_offset(
 ) -> Result<Command, Error> {
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    catalogue.group_in_use(turn, group)?;
+    catalogue.require_group(turn, group)?;
     catalogue.topic(header.topic)?;
-    let counted =
+    let accepted =
         consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);
-    let remark = (!counted).then(|| "Offset has been previously reset".to_owned());
+    let remark = (!accepted).then(|| "Offset has been previously reset".to_owned());
     Ok(Command { remark, ..ok() })
 }
 
 /// GET_MAX_OFFSET: the offset the next message of the queue will have.
 pub(crate) fn max_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = MaxOffsetRequest::decode(&command.ext)?;
-    Ok(offset_answer(turn.view.queue_range(header.topic, header.queue_id).max))
+    Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).max))
 }
 
 /// GET_MIN_OFFSET: the offset of the oldest message that is still there.
 pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = QueueRequest::decode(&command.ext)?;
-    Ok(offset_answer(turn.view.queue_range(header.topic, header.queue_id).min))
+    Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).min))
 }
 
-fn offset_answer(offset: QueueOffset) -> Command {
-    let mut answer = ok();
-    OffsetResponse { offset }.encode(&mut answer.ext);
-    answer
+fn offset_response(offset: QueueOffset) -> Command {
+    let mut response = ok();
+    OffsetResponse { offset }.encode(&mut response.ext);
+    response
 }
 
 fn not_found(reason: &str) -> Error {

@@ -26,7 +26,7 @@ use std::fmt;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use crate::broker::engine::change_counter::Changes;
+use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
@@ -83,7 +83,7 @@ pub type QueueOffsets = BTreeMap<QueueId, QueueOffset>;
 pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 
 /// A record of a group's log says so of a queue in which the consumers have no offset any more.
-const GONE: QueueOffset = QueueOffset(-1);
+const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 
 /// At most this many (topic, group) pairs are kept; a client that invents groups cannot fill the memory.
 pub const PAIRS_MAX: usize = 1_000_000;
@@ -97,18 +97,18 @@ pub struct ConsumerOffsets {
     /// Resets by an operator that the client has not followed yet; commits are ignored until it has.
     reset: BTreeMap<TopicGroup, QueueOffsets>,
     /// On a slave, the pairs that the master had when it was last asked.
-    masters: Vec<TopicGroup>,
+    master_keys: Vec<TopicGroup>,
     /// Outside of a DLedger group, whose log says what is newer.
     rewinds: Rewinds,
     /// Read from a file of Java's or of an older release, which knows nothing of them.
-    is_javas: bool,
+    is_java_format: bool,
     version: DataVersion,
     commits_since_version: u32,
-    changes: Changes,
+    changes: ChangeCounter,
     /// Groups of light message queues stand in a table of their own in the file (Java: `LmqConsumerOffsetManager`).
-    lmq_apart: bool,
+    separate_lmq_table: bool,
     /// In a DLedger group, everything that its log says before is in this table.
-    position: Option<PhysicalOffset>,
+    log_position: Option<PhysicalOffset>,
     /// At the leader of such a group, what its log does not say yet.
     unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
 }
@@ -117,7 +117,7 @@ pub struct ConsumerOffsets {
 const COMMITS_PER_VERSION: u32 = 500;
 
 impl ConsumerOffsets {
-    /// Whether something changed since the last [`ConsumerOffsets::persisting`].
+    /// Whether something changed since the last [`ConsumerOffsets::begin_persist`].
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
@@ -130,8 +130,8 @@ impl ConsumerOffsets {
     }
 
     /// The content is about to be written; later changes make it dirty again.
-    pub fn persisting(&mut self) -> Vec<u8> {
-        self.changes.saving();
+    pub fn begin_persist(&mut self) -> Vec<u8> {
+        self.changes.begin_save();
         self.to_json()
     }
 
@@ -158,9 +158,9 @@ impl ConsumerOffsets {
             unlogged.insert((TopicGroup::key(topic, group), queue));
         }
         if before > Some(offset) {
-            self.rewound(now, [TopicGroup::key(topic, group)]);
+            self.record_rewind(now, [TopicGroup::key(topic, group)]);
         }
-        self.changed(now);
+        self.mark_changed(now);
         true
     }
 
@@ -204,9 +204,9 @@ impl ConsumerOffsets {
             unlogged.insert((key.clone(), queue));
         }
         if before > Some(offset) {
-            self.rewound(now, [key]);
+            self.record_rewind(now, [key]);
         }
-        self.changed(now);
+        self.mark_changed(now);
     }
 
     /// The reset offset of a queue, once: after this commits count again.
@@ -251,7 +251,7 @@ impl ConsumerOffsets {
     }
 
     /// The pairs behind `after` with their offsets, and those up to which messages were handed out.
-    pub fn behind<'a>(
+    pub fn iter_after<'a>(
         &'a self,
         after: Option<&TopicGroup>,
     ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets, Option<&'a QueueOffsets>)> {
@@ -261,19 +261,19 @@ impl ConsumerOffsets {
 
     /// Up to where messages of a pair were handed out.
     #[must_use]
-    pub fn handed_out(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+    pub fn pull_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
         self.pulled.get(pair)
     }
 
     /// How many pairs have offsets.
     #[must_use]
-    pub fn pairs(&self) -> usize {
+    pub fn pair_count(&self) -> usize {
         self.committed.len()
     }
 
     /// Whether a group has offsets of a topic.
     #[must_use]
-    pub fn has(&self, pair: &TopicGroup) -> bool {
+    pub fn contains(&self, pair: &TopicGroup) -> bool {
         self.committed.contains_key(pair)
     }
 
@@ -285,9 +285,9 @@ impl ConsumerOffsets {
                 unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
             }
             if self.committed.insert(key.clone(), offsets).is_some() {
-                self.rewound(now, [key]);
+                self.record_rewind(now, [key]);
             }
-            self.changed(now);
+            self.mark_changed(now);
         }
     }
 
@@ -302,8 +302,8 @@ impl ConsumerOffsets {
     }
 
     /// The log says there that the topic is gone. What is in the table already is of one that was made again.
-    pub fn topic_gone(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
-        if !self.holds(start) {
+    pub fn on_topic_deleted(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
+        if !self.has_applied(start) {
             self.remove_topic(now, topic);
         }
     }
@@ -313,65 +313,65 @@ impl ConsumerOffsets {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
         }
-        let gone: Vec<_> = self.committed.extract_if(.., |key, _| !keep(key)).map(|(key, _)| key).collect();
-        if !gone.is_empty() {
-            self.rewound(now, gone);
+        let removed: Vec<_> = self.committed.extract_if(.., |key, _| !keep(key)).map(|(key, _)| key).collect();
+        if !removed.is_empty() {
+            self.record_rewind(now, removed);
         }
         self.pulled.retain(|key, _| keep(key));
         self.reset.retain(|key, _| keep(key));
-        self.changed(now);
+        self.mark_changed(now);
     }
 
     /// Everything that the log of the DLedger group says before is in the table; none outside of such a group.
     #[must_use]
-    pub fn position(&self) -> Option<PhysicalOffset> {
-        self.position
+    pub fn log_position(&self) -> Option<PhysicalOffset> {
+        self.log_position
     }
 
     /// Whether what the log says there is in the table.
     #[must_use]
-    pub fn holds(&self, start: PhysicalOffset) -> bool {
-        self.position.is_some_and(|position| start < position)
+    pub fn has_applied(&self, start: PhysicalOffset) -> bool {
+        self.log_position.is_some_and(|position| start < position)
     }
 
-    /// See [`ConsumerOffsets::position`].
-    pub fn hold_log_to(&mut self, position: Option<PhysicalOffset>) {
-        self.position = position;
+    /// See [`ConsumerOffsets::log_position`].
+    pub fn set_log_position(&mut self, position: Option<PhysicalOffset>) {
+        self.log_position = position;
     }
 
     /// This member leads its group: the log is to say the whole table, then what changes. Or it leads no more.
-    pub fn log_changes(&mut self, leads: bool) {
-        self.unlogged = leads.then(|| entries(&self.committed).collect());
+    pub fn set_change_logging(&mut self, is_leader: bool) {
+        self.unlogged = is_leader.then(|| entries(&self.committed).collect());
     }
 
     /// Whether there is something that the log does not say.
     #[must_use]
-    pub fn is_unlogged(&self) -> bool {
+    pub fn has_unlogged(&self) -> bool {
         self.unlogged.as_ref().is_some_and(|unlogged| !unlogged.is_empty())
     }
 
     /// Some of that, about so many bytes long.
     pub fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
-        const NUMBERS: usize = 32;
+        const ENTRY_OVERHEAD_BYTES: usize = 32;
         let (mut table, mut taken) = (OffsetTable::new(), 0);
         while taken < bytes
             && let Some((key, queue)) = self.unlogged.as_mut().and_then(BTreeSet::pop_first)
         {
             let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
-            taken += key.topic.len() + key.group.len() + NUMBERS;
-            table.entry(key).or_default().insert(queue, offset.unwrap_or(GONE));
+            taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
+            table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
         // A member may apply this record to a copy that reflects later deletions; see `apply`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
-            let count = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+            let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
             table.entry(key).or_default().insert(LITE_DELETIONS, count);
         }
         table
     }
 
     /// Their record was not written.
-    pub fn log_again(&mut self, table: &OffsetTable) {
+    pub fn requeue_unlogged(&mut self, table: &OffsetTable) {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(table));
         }
@@ -385,29 +385,29 @@ impl ConsumerOffsets {
     pub fn apply(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
-                let reflected = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+                let reflected = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
                 queues.entry(LITE_DELETIONS).and_modify(|count| *count = reflected.min(*count));
             }
-            let own = self.committed.entry(key.clone()).or_default();
-            own.extend(queues);
-            own.retain(|_, offset| *offset != GONE);
-            if own.is_empty() {
+            let local_offsets = self.committed.entry(key.clone()).or_default();
+            local_offsets.extend(queues);
+            local_offsets.retain(|_, offset| *offset != DELETED_OFFSET);
+            if local_offsets.is_empty() {
                 self.committed.remove(&key);
             }
         }
-        self.changes.mark();
+        self.changes.record_change();
     }
 
     /// Positions were moved back or deleted, which no older copy is to undo. Java's copies know it by the version.
-    fn rewound(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
-        if self.position.is_none() {
-            self.rewinds.note(now, keys);
+    fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
+        if self.log_position.is_none() {
+            self.rewinds.record(now, keys);
             self.version.next(now, 0);
         }
     }
 
-    fn changed(&mut self, now: Millis) {
-        self.changes.mark();
+    fn mark_changed(&mut self, now: Millis) {
+        self.changes.record_change();
         self.commits_since_version += 1;
         if self.commits_since_version >= COMMITS_PER_VERSION {
             self.commits_since_version = 0;

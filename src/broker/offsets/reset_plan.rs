@@ -25,7 +25,7 @@ pub enum ResetTarget {
 
 /// The change of a group's offset in one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueMove {
+pub struct QueueReset {
     /// The queue.
     pub queue: QueueId,
     /// The group's position before the reset.
@@ -38,15 +38,15 @@ pub struct QueueMove {
 
 /// The queues in which the reset is a skip, as ranges of ids. `moves` is sorted by queue.
 #[must_use]
-pub fn skipped_queues(target: ResetTarget, moves: &[QueueMove], now: Millis) -> Vec<Range<i32>> {
+pub fn skipped_queues(target: ResetTarget, moves: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_WITHIN_MILLIS) < now);
-    let is_to_end = !is_past && moves.iter().all(|one| one.to >= one.end);
+    let is_to_end = !is_past && moves.iter().all(|reset| reset.to >= reset.end);
     let (any_back, any_forward) =
-        (moves.iter().any(|one| one.to < one.from), moves.iter().any(|one| one.to > one.from));
+        (moves.iter().any(|reset| reset.to < reset.from), moves.iter().any(|reset| reset.to > reset.from));
     // Consumers may have passed the end that a skip has found by the time it is applied.
     let skips_all = target == ResetTarget::End || !any_back && (any_forward || is_to_end);
     let mut ranges: Vec<Range<i32>> = Vec::new();
-    for id in moves.iter().filter(|one| skips_all || one.to > one.from).map(|one| one.queue.0) {
+    for id in moves.iter().filter(|reset| skips_all || reset.to > reset.from).map(|reset| reset.queue.0) {
         match ranges.last_mut() {
             Some(last) if last.end == id => last.end += 1,
             _ => ranges.push(id..id + 1),
@@ -76,7 +76,7 @@ mod tests {
 
     /// Each queue ends at 9, and moves from the first offset to the second.
     fn skipped(target: ResetTarget, moves: &[(i64, i64)]) -> String {
-        let moves = moves.iter().zip(0..).map(|((from, to), id)| QueueMove {
+        let moves = moves.iter().zip(0..).map(|((from, to), id)| QueueReset {
             queue: QueueId(id),
             from: QueueOffset(*from),
             to: QueueOffset(*to),

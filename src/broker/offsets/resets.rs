@@ -8,7 +8,7 @@ use super::TopicGroup;
 use crate::protocol::ids::Millis;
 
 /// So many of the newest are kept, and up to twice as many. A copy that was away for longer than these may undo one.
-const KEPT: usize = 500;
+const REWINDS_RETAINED: usize = 500;
 
 /// When each of them was, last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Rewinds {
     }
 
     /// It happened now, though the clock may have gone back since the last time.
-    pub fn note(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
+    pub fn record(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         for key in keys {
             let last = self.0.entry(key).or_default();
             *last = if now < *last { Millis(last.0 + 1) } else { now };
@@ -37,7 +37,7 @@ impl Rewinds {
     }
 
     /// What another table knows is known here, too.
-    pub fn learn(&mut self, other: Rewinds) {
+    pub fn merge(&mut self, other: Rewinds) {
         for (key, at) in other.0 {
             let last = self.0.entry(key).or_default();
             *last = at.max(*last);
@@ -47,7 +47,7 @@ impl Rewinds {
 
     /// When the positions of a pair were moved back or deleted last; 0 when that is not known.
     #[must_use]
-    pub fn of(&self, key: &TopicGroup) -> Millis {
+    pub fn last_rewind(&self, key: &TopicGroup) -> Millis {
         self.0.get(key).copied().unwrap_or_default()
     }
 
@@ -59,16 +59,16 @@ impl Rewinds {
 
     /// The pairs whose last time another table does not know.
     pub fn unknown_to<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
-        self.0.iter().filter(|(key, at)| other.of(key) < **at).map(|(key, _)| key)
+        self.0.iter().filter(|(key, at)| other.last_rewind(key) < **at).map(|(key, _)| key)
     }
 
     fn trim(&mut self) {
-        if self.0.len() <= 2 * KEPT {
+        if self.0.len() <= 2 * REWINDS_RETAINED {
             return;
         }
         let mut newest: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
         newest.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
-        newest.truncate(KEPT);
+        newest.truncate(REWINDS_RETAINED);
         self.0 = newest.into_iter().collect();
     }
 }
@@ -82,15 +82,15 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_are_kept_and_each_is_later_than_the_one_before() {
+    fn the_newest_rewinds_are_retained_with_increasing_timestamps() {
         let mut rewinds = Rewinds::default();
-        for number in 0..=2 * KEPT {
-            rewinds.note(Millis(i64::try_from(number).unwrap()), [pair(number)]);
+        for number in 0..=2 * REWINDS_RETAINED {
+            rewinds.record(Millis(i64::try_from(number).unwrap()), [pair(number)]);
         }
-        assert_eq!((rewinds.0.len(), rewinds.of(&pair(KEPT)), rewinds.of(&pair(KEPT + 1)).0), (KEPT, Millis(0), 501));
+        assert_eq!((rewinds.0.len(), rewinds.last_rewind(&pair(REWINDS_RETAINED)), rewinds.last_rewind(&pair(REWINDS_RETAINED + 1)).0), (REWINDS_RETAINED, Millis(0), 501));
         let before = rewinds.clone();
-        rewinds.note(Millis(1), [pair(2 * KEPT)]);
-        assert_eq!(rewinds.unknown_to(&before).collect::<Vec<_>>(), [&pair(2 * KEPT)]);
+        rewinds.record(Millis(1), [pair(2 * REWINDS_RETAINED)]);
+        assert_eq!(rewinds.unknown_to(&before).collect::<Vec<_>>(), [&pair(2 * REWINDS_RETAINED)]);
         assert_eq!(Rewinds::from_file(rewinds.to_file()), rewinds);
     }
 }

@@ -19,21 +19,21 @@ fn reads_what_java_writes() {
 }
 
 #[test]
-fn groups_of_light_queues_stand_where_java_wants_them() {
+fn lmq_offsets_are_written_to_the_table_that_java_reads() {
     let java = br#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":1},"lmqOffsetTable":{"%LMQ%t@%LMQ%g":7},"offsetTable":{"t@g":{0:12}}}"#;
     let mut offsets = ConsumerOffsets::from_json(java).unwrap();
     assert_eq!(offsets.get("%LMQ%t", "%LMQ%g", QUEUE), Some(QueueOffset(7)));
     let plain = String::from_utf8(offsets.to_json()).unwrap();
     assert!(plain.contains(r#""%LMQ%t@%LMQ%g":{"0":7}"#), "{plain}");
-    offsets.sets_lmq_apart(true);
-    let apart = String::from_utf8(offsets.to_json()).unwrap();
+    offsets.set_separate_lmq_table(true);
+    let separate = String::from_utf8(offsets.to_json()).unwrap();
     for table in [r#""lmqOffsetTable":{"%LMQ%t@%LMQ%g":7}"#, r#""offsetTable":{"t@g":{"0":12}}"#] {
-        assert!(apart.contains(table), "{apart}");
+        assert!(separate.contains(table), "{separate}");
     }
 }
 
 #[test]
-fn a_reset_hides_commits_until_the_client_has_followed() {
+fn commits_are_ignored_until_the_client_receives_the_reset() {
     let mut offsets = ConsumerOffsets::default();
     assert!(offsets.commit(Millis(1), "t", "g", QUEUE, QueueOffset(9)));
     offsets.reset(Millis(2), "t", "g", QUEUE, QueueOffset(3));
@@ -46,23 +46,23 @@ fn a_reset_hides_commits_until_the_client_has_followed() {
 }
 
 #[test]
-fn the_log_of_a_group_says_everything_once() {
+fn each_offset_change_is_logged_once_in_a_dledger_group() {
     let mut offsets = ConsumerOffsets::default();
     offsets.commit(Millis(0), "t", "old", QUEUE, QueueOffset(1));
     offsets.commit(Millis(0), "t", "g", QUEUE, QueueOffset(4));
-    assert!(!offsets.is_unlogged(), "it leads no group");
-    offsets.log_changes(true);
+    assert!(!offsets.has_unlogged(), "it leads no group");
+    offsets.set_change_logging(true);
     let mut other = ConsumerOffsets::default();
-    while offsets.is_unlogged() {
+    while offsets.has_unlogged() {
         other.apply(offsets.take_unlogged(1));
     }
     assert_eq!(other.committed, offsets.committed);
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(4));
-    assert!(!offsets.is_unlogged(), "who stands still costs nothing");
+    assert!(!offsets.has_unlogged(), "who stands still costs nothing");
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(5));
     offsets.remove_group(Millis(2), "old");
     let lost = offsets.take_unlogged(usize::MAX);
-    offsets.log_again(&lost);
+    offsets.requeue_unlogged(&lost);
     let written = table_from_file(table_to_file(&offsets.take_unlogged(usize::MAX)));
     assert_eq!(written, lost);
     other.apply(written);
@@ -70,7 +70,7 @@ fn the_log_of_a_group_says_everything_once() {
 }
 
 #[test]
-fn deleted_groups_and_topics_leave_nothing() {
+fn deleting_groups_and_topics_removes_their_offsets() {
     let mut offsets = ConsumerOffsets::default();
     for (topic, group) in [("a", "g"), ("a", "h"), ("b", "g")] {
         offsets.commit(Millis(0), topic, group, QUEUE, QueueOffset(1));
@@ -81,7 +81,7 @@ fn deleted_groups_and_topics_leave_nothing() {
     assert_eq!(offsets.iter().count(), 0);
 }
 
-fn at(offsets: &ConsumerOffsets, group: &str) -> Option<i64> {
+fn committed_offset(offsets: &ConsumerOffsets, group: &str) -> Option<i64> {
     offsets.committed.get(&TopicGroup::key("t", group))?.get(&QUEUE).map(|offset| offset.0)
 }
 
@@ -99,7 +99,7 @@ fn table(offsets: &[(&str, i64)]) -> ConsumerOffsets {
 }
 
 #[test]
-fn a_slave_that_was_away_undoes_nothing() {
+fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let mut master = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
     let mut slave = copy(&master);
     master.reset(Millis(10), "t", "reset", QUEUE, QueueOffset(100));
@@ -114,29 +114,29 @@ fn a_slave_that_was_away_undoes_nothing() {
     }
     let expected = [("reset", Some(100)), ("back", Some(100)), ("gone", None), ("again", Some(3)), ("on", Some(1_500))];
     let check =
-        |offsets: &ConsumerOffsets| assert_eq!(expected.map(|(group, _)| (group, at(offsets, group))), expected);
+        |offsets: &ConsumerOffsets| assert_eq!(expected.map(|(group, _)| (group, committed_offset(offsets, group))), expected);
     let java = ConsumerOffsets {
-        is_javas: true,
+        is_java_format: true,
         version: DataVersion::new(Millis(1)),
         ..copy(&table(&[("reset", 500), ("gone", 500)]))
     };
     for slave in [java, copy(&slave)] {
-        let mut back = copy(&master);
-        back.raise(Millis(30), slave, |_| true);
-        master = back;
+        let mut restarted_master = copy(&master);
+        restarted_master.merge_from_slave(Millis(30), slave, |_| true);
+        master = restarted_master;
     }
     check(&master);
     let mut slave = copy(&slave);
-    slave.adopt(copy(&master));
+    slave.sync_from_master(copy(&master));
     check(&slave);
     // And the other way round: the master has lost its last moments.
     let mut older = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
-    older.raise(Millis(40), copy(&slave), |_| true);
+    older.merge_from_slave(Millis(40), copy(&slave), |_| true);
     check(&older);
 }
 
 #[test]
-fn what_a_slave_has_done_counts_however_busy_the_master_was() {
+fn slave_commits_are_merged_despite_a_higher_master_version() {
     let mut master = table(&[("g", 1)]);
     master.commit(Millis(2), "t", "g", QUEUE, QueueOffset(0));
     let mut slave = copy(&master);
@@ -145,40 +145,40 @@ fn what_a_slave_has_done_counts_however_busy_the_master_was() {
     }
     slave.commit(Millis(4), "t", "g", QUEUE, QueueOffset(9));
     assert!(slave.version < master.version);
-    let java = ConsumerOffsets { rewinds: Rewinds::default(), is_javas: true, ..copy(&slave) };
+    let java = ConsumerOffsets { rewinds: Rewinds::default(), is_java_format: true, ..copy(&slave) };
     for slave in [copy(&slave), java] {
-        let mut back = copy(&master);
-        assert_eq!((back.raise(Millis(5), slave, |_| true), at(&back, "g"), at(&back, "h")), (1, Some(9), Some(7)));
+        let mut restarted_master = copy(&master);
+        assert_eq!((restarted_master.merge_from_slave(Millis(5), slave, |_| true), committed_offset(&restarted_master, "g"), committed_offset(&restarted_master, "h")), (1, Some(9), Some(7)));
     }
 }
 
 #[test]
-fn a_member_has_what_its_leader_has_and_nothing_else() {
-    let holding = |offsets: &[(&str, i64)], position: i64| {
+fn a_follower_mirrors_the_offsets_of_its_leader() {
+    let table_at_position = |offsets: &[(&str, i64)], position: i64| {
         let mut table = table(offsets);
-        table.hold_log_to(Some(PhysicalOffset(position)));
+        table.set_log_position(Some(PhysicalOffset(position)));
         copy(&table)
     };
     // Deleted while it was away; the record comes later.
-    let mut member = holding(&[("gone", 5), ("g", 5)], 10);
-    member.adopt(holding(&[("g", 6)], 50));
-    assert_eq!((at(&member, "gone"), at(&member, "g"), member.position()), (None, Some(6), Some(PhysicalOffset(50))));
-    assert!(member.holds(PhysicalOffset(49)) && !member.holds(PhysicalOffset(50)));
+    let mut member = table_at_position(&[("gone", 5), ("g", 5)], 10);
+    member.sync_from_master(table_at_position(&[("g", 6)], 50));
+    assert_eq!((committed_offset(&member, "gone"), committed_offset(&member, "g"), member.log_position()), (None, Some(6), Some(PhysicalOffset(50))));
+    assert!(member.has_applied(PhysicalOffset(49)) && !member.has_applied(PhysicalOffset(50)));
     // The topic was made again before the leader's table came.
-    member.topic_gone(Millis(1), PhysicalOffset(40), "t");
-    assert_eq!(at(&member, "g"), Some(6));
+    member.on_topic_deleted(Millis(1), PhysicalOffset(40), "t");
+    assert_eq!(committed_offset(&member, "g"), Some(6));
     // Still under way from a leader that was deposed.
-    member.adopt(holding(&[("gone", 5)], 49));
-    assert_eq!((at(&member, "gone"), at(&member, "g")), (None, Some(6)));
+    member.sync_from_master(table_at_position(&[("gone", 5)], 49));
+    assert_eq!((committed_offset(&member, "gone"), committed_offset(&member, "g")), (None, Some(6)));
     // An older release says no position.
-    member.adopt(table(&[("g", 8)]));
-    member.adopt(table(&[]));
-    assert_eq!((at(&member, "g"), member.position()), (Some(8), Some(PhysicalOffset(50))));
-    member.topic_gone(Millis(1), PhysicalOffset(60), "t");
-    assert_eq!(member.pairs(), 0);
-    let mut member = holding(&[("gone", 5)], 10);
-    member.adopt(holding(&[], 50));
-    assert_eq!(member.pairs(), 0);
+    member.sync_from_master(table(&[("g", 8)]));
+    member.sync_from_master(table(&[]));
+    assert_eq!((committed_offset(&member, "g"), member.log_position()), (Some(8), Some(PhysicalOffset(50))));
+    member.on_topic_deleted(Millis(1), PhysicalOffset(60), "t");
+    assert_eq!(member.pair_count(), 0);
+    let mut member = table_at_position(&[("gone", 5)], 10);
+    member.sync_from_master(table_at_position(&[], 50));
+    assert_eq!(member.pair_count(), 0);
 }
 
 #[test]
@@ -190,17 +190,17 @@ fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
     };
     let (slave, master) = (|| table("%LMQ%$t$a", "g", 3), || table(LITE_JOURNAL, LITE_JOURNAL_GROUP, 1));
     let mut copy = slave();
-    copy.adopt(master());
+    copy.sync_from_master(master());
     assert_eq!(copy.committed, master().committed);
-    assert_eq!(master().raise(Millis(2), slave(), |_| true), 0);
-    assert_eq!(ConsumerOffsets::default().raise(Millis(2), slave(), |_| true), 1);
+    assert_eq!(master().merge_from_slave(Millis(2), slave(), |_| true), 0);
+    assert_eq!(ConsumerOffsets::default().merge_from_slave(Millis(2), slave(), |_| true), 1);
 }
 
 #[test]
 fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset() {
     let (mut former, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
     former.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
-    leader.log_changes(true);
+    leader.set_change_logging(true);
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
     former.apply(leader.take_unlogged(usize::MAX));
     assert_eq!(former.lite_deletions(), QueueOffset(0));
@@ -209,7 +209,7 @@ fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset(
 #[test]
 fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it() {
     let mut leader = ConsumerOffsets::default();
-    leader.log_changes(true);
+    leader.set_change_logging(true);
     leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     let record = leader.take_unlogged(usize::MAX);
     leader.retain(Millis(2), |_| false);

@@ -8,12 +8,12 @@ use smallvec::smallvec;
 
 use super::Context;
 use super::read_plan::is_saturated;
-use super::revive_log_reader::OWN_QUEUE;
-use super::service::Tenure;
+use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::service::PopService;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Lease, Stamp};
+use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Lease, CheckpointKey};
 use crate::protocol::body::pop::BatchAckRequest;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
@@ -24,20 +24,20 @@ use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
 /// Checkpoints that one batch may name.
 const BATCH_ACKS_MAX: usize = 4_096;
 
-impl Tenure {
+impl PopService {
     pub fn ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
         let header = AckRequest::decode(&command.ext)?;
         let queue = group_queue(header.topic, header.consumer_group, header.queue_id, cx);
-        self.acknowledge(&stamp_of(header.extra_info, queue)?, header.offset, cx)?;
+        self.acknowledge(&key_from_handle(header.extra_info, queue)?, header.offset, cx)?;
         Ok(ok())
     }
 
     /// As in Java, offsets that name no message are passed over.
     pub fn batch_ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
-        let unreadable = |error: json::JsonError| Error::Body { code: command.code, reason: error.to_string() };
+        let body_error = |error: json::JsonError| Error::Body { code: command.code, reason: error.to_string() };
         let body = Some(command.body.to_bytes()).filter(|body| !body.is_empty());
         let BatchAckRequest { acks, .. } =
-            body.map(|body| json::from_java(&body)).transpose().map_err(unreadable)?.unwrap_or_default();
+            body.map(|body| json::from_java(&body)).transpose().map_err(body_error)?.unwrap_or_default();
         if acks.is_empty() {
             return Err(Error::NoMessage { reason: "the batch has no acks".to_owned() });
         }
@@ -46,7 +46,7 @@ impl Tenure {
             return Err(Error::InvalidParameter { reason });
         }
         for ack in &acks {
-            let stamp = Stamp {
+            let key = CheckpointKey {
                 start: QueueOffset(ack.start),
                 pop_time: Millis(ack.pop_time),
                 invisible_time: ack.invisible_time,
@@ -55,103 +55,103 @@ impl Tenure {
                 queue: group_queue(&ack.source.topic(&ack.topic, &ack.group), &ack.group, QueueId(ack.queue), cx),
             };
             for offset in ack.offsets() {
-                let _no_such_message = self.acknowledge(&stamp, offset, cx);
+                let _no_such_message = self.acknowledge(&key, offset, cx);
             }
         }
         Ok(ok())
     }
 
     /// An ack that comes twice or too late is no error, as in Java.
-    fn acknowledge(&mut self, named: &Stamp, offset: QueueOffset, cx: &mut Context<'_>) -> Result<(), Error> {
-        match self.leases.find(&named.queue, offset) {
-            Some((_, known, lease)) if lease.since <= named.pop_time && !self.is_closed_in_order(known, lease) => {
-                if !self.defer_ack(&named.queue, offset, cx) {
-                    self.note_ack(&named.queue, offset);
-                    self.finish(&named.queue, offset, cx);
+    fn acknowledge(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &mut Context<'_>) -> Result<(), Error> {
+        match self.leases.find(&handle_key.queue, offset) {
+            Some((_, checkpoint, lease)) if lease.delivered_at <= handle_key.pop_time && !self.is_ordered_handle_stale(checkpoint, lease) => {
+                if !self.defer_ack(&handle_key.queue, offset, cx) {
+                    self.record_ack_for_master(&handle_key.queue, offset);
+                    self.finish_message(&handle_key.queue, offset, cx);
                 }
             }
             Some(_) => return Ok(()),
-            None => check_message(&named.queue, offset, cx)?,
+            None => check_message_exists(&handle_key.queue, offset, cx)?,
         }
-        self.end_in_timer(named, offset, cx);
+        self.ack_timer_checkpoint(handle_key, offset, cx);
         Ok(())
     }
 
     /// A message is done with; who has waited for that gets the next ones.
-    pub fn finish(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
-        let obstacles = |tenure: &Tenure| {
-            tenure.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
+    pub fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
+        let blocked_and_saturated = |service: &PopService| {
+            service.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
         };
-        let before = obstacles(self);
+        let before = blocked_and_saturated(self);
         self.release_in_order(queue, offset);
-        if before != Some((false, false)) && obstacles(self) != before {
-            self.polls.wake_reader_of(&queue.pair);
+        if before != Some((false, false)) && blocked_and_saturated(self) != before {
+            self.polls.wake_reader_of(&queue.topic_group);
         }
-        self.moved(queue, cx);
+        self.on_cursor_moved(queue, cx);
     }
 
     pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let (offset, now) = (header.offset, cx.turn.time);
-        let named = stamp_of(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
-        let over =
+        let handle_key = key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
+        let lease_ended =
             || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
         let is_exact = ExactHandle::decode(&command.ext)?.exact_handle;
-        let (before, lease, attempt) = match self.leases.find(&named.queue, offset) {
-            Some((.., lease)) if named.pop_time < lease.since => return Err(over()),
-            Some((_, known, lease)) if self.is_closed_in_order(known, lease) => return Err(over()),
-            Some((_, known, _)) if is_exact && known.stamp.visible_at() != named.visible_at() => return Err(over()),
+        let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
+            Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended()),
+            Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => return Err(lease_ended()),
+            Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => return Err(lease_ended()),
             // A Proxy extends what its consumer may never have got, and an ordered queue would stand still.
-            Some((_, known, lease)) => {
-                (known.stamp.clone(), lease, known.attempt.clone().filter(|_| known.stamp.is_ordered))
+            Some((_, checkpoint, lease)) => {
+                (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }
             None => {
-                check_message(&named.queue, offset, cx)?;
-                if is_exact || named.visible_at() <= now.wall || !self.end_in_timer(&named, offset, cx) {
-                    return Err(over());
+                check_message_exists(&handle_key.queue, offset, cx)?;
+                if is_exact || handle_key.visible_at() <= now.wall || !self.ack_timer_checkpoint(&handle_key, offset, cx) {
+                    return Err(lease_ended());
                 }
-                self.adopt_cursor(&named.queue, cx);
-                (named.clone(), Lease { offset, since: named.pop_time, ..Lease::default() }, None)
+                self.init_cursor_from_committed(&handle_key.queue, cx);
+                (handle_key.clone(), Lease { offset, delivered_at: handle_key.pop_time, ..Lease::default() }, None)
             }
         };
-        let (pop_time, invisible_time) = (now.wall.max(before.pop_time.plus(1)), header.invisible_time.max(0));
-        let stamp = Stamp { start: offset, pop_time, invisible_time, revive_queue: OWN_QUEUE, ..before };
-        let changed = match stamp.is_ordered {
+        let (pop_time, invisible_time) = (now.wall.max(previous_key.pop_time.plus(1)), header.invisible_time.max(0));
+        let key = CheckpointKey { start: offset, pop_time, invisible_time, revive_queue: NATIVE_REVIVE_QUEUE, ..previous_key };
+        let response_header = match key.is_ordered {
             // Java knows an ordered pop by its time.
             true => ChangeInvisibleResponse {
-                pop_time: named.pop_time,
-                invisible_time: stamp.visible_at().since(named.pop_time),
+                pop_time: handle_key.pop_time,
+                invisible_time: key.visible_at().since(handle_key.pop_time),
                 revive_qid: ORDERED_REVIVE_QUEUE,
             },
-            false => ChangeInvisibleResponse { pop_time, invisible_time, revive_qid: OWN_QUEUE },
+            false => ChangeInvisibleResponse { pop_time, invisible_time, revive_qid: NATIVE_REVIVE_QUEUE },
         };
-        self.lease(Checkpoint {
+        self.add_checkpoint(Checkpoint {
             is_suspended: header.suspend,
-            attempt,
-            ..Checkpoint::new(stamp, smallvec![lease], now.steady)
+            attempt_id,
+            ..Checkpoint::new(key, smallvec![lease], now.steady)
         });
-        let mut answer = ok();
-        changed.encode(&mut answer.ext);
-        Ok(answer)
+        let mut response = ok();
+        response_header.encode(&mut response.ext);
+        Ok(response)
     }
 }
 
 fn group_queue(topic: &str, group: &str, id: QueueId, cx: &Context<'_>) -> GroupQueue {
     let topic = cx.catalogue.topics.get(topic).map_or_else(|| topic.into(), |(name, _)| Arc::clone(name));
     let group = cx.catalogue.groups.get(group).map_or_else(|| group.into(), |(name, _)| Arc::clone(name));
-    GroupQueue { pair: TopicGroup { topic, group }, id }
+    GroupQueue { topic_group: TopicGroup { topic, group }, id }
 }
 
 /// The checkpoint that a handle names.
-fn stamp_of(handle: &str, queue: GroupQueue) -> Result<Stamp, Error> {
+fn key_from_handle(handle: &str, queue: GroupQueue) -> Result<CheckpointKey, Error> {
     let handle = Handle::parse(handle).map_err(|error| Error::Failed { reason: error.to_string() })?;
     let Handle { start, pop_time, invisible_time, revive_queue, .. } = handle;
-    Ok(Stamp { start, pop_time, invisible_time, revive_queue, is_ordered: handle.is_ordered(), queue })
+    Ok(CheckpointKey { start, pop_time, invisible_time, revive_queue, is_ordered: handle.is_ordered(), queue })
 }
 
 /// Whether there can be such a message.
-fn check_message(GroupQueue { pair, id }: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> Result<(), Error> {
-    let (topic, config) = cx.catalogue.topic(&pair.topic)?;
+fn check_message_exists(GroupQueue { topic_group, id }: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> Result<(), Error> {
+    let (topic, config) = cx.catalogue.topic(&topic_group.topic)?;
     if !(0..config.read_queue_nums).contains(&id.0) {
         let reason = format!("there is no queue {id}, topic {topic} has {}", config.read_queue_nums);
         return Err(Error::MessageIllegal { reason });

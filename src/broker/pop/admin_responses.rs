@@ -16,47 +16,47 @@ use crate::protocol::ids::Moment;
 
 /// Admin requests that are not answered yet. Admission limits their number, as that of all requests.
 #[derive(Debug, Default)]
-pub(super) struct AdminAnswers {
-    expected: BTreeMap<RequestId, Expected>,
-    held: Vec<Held>,
+pub(super) struct AdminResponses {
+    expected: BTreeMap<RequestId, ExpectedResponse>,
+    held: Vec<HeldResponse>,
 }
 
 #[derive(Debug)]
-pub(super) struct Expected {
+pub(super) struct ExpectedResponse {
     /// The tenure that applies the operation. If that one ends early, its records may be missing.
-    pub(super) tenure: u64,
+    pub(super) service_id: u64,
     /// The files that are still to be awaited, last first.
     pub(super) files: Vec<ConfigFile>,
 }
 
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct HeldResponse {
     pub(super) to: RequestId,
     pub(super) response: Command,
-    pub(super) tenure: u64,
+    pub(super) service_id: u64,
     pub(super) since: Moment,
     /// When it has to be examined again without any event.
     pub(super) due: Moment,
 }
 
-impl AdminAnswers {
-    pub fn expect(&mut self, to: RequestId, expected: Expected) {
+impl AdminResponses {
+    pub fn expect(&mut self, to: RequestId, expected: ExpectedResponse) {
         self.expected.insert(to, expected);
     }
 
-    pub fn take_expected(&mut self, to: RequestId) -> Option<Expected> {
+    pub fn take_expected(&mut self, to: RequestId) -> Option<ExpectedResponse> {
         self.expected.remove(&to)
     }
 
-    pub fn hold(&mut self, held: Held) {
+    pub fn hold(&mut self, held: HeldResponse) {
         self.held.push(held);
     }
 
-    pub fn take_held(&mut self) -> Vec<Held> {
+    pub fn take_held(&mut self) -> Vec<HeldResponse> {
         std::mem::take(&mut self.held)
     }
 
-    pub fn expects(&self, to: RequestId) -> bool {
+    pub fn is_expected(&self, to: RequestId) -> bool {
         !self.expected.is_empty() && self.expected.contains_key(&to)
     }
 

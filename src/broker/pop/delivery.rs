@@ -6,16 +6,16 @@ use bytes::BytesMut;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{Kind, Reading};
-use super::reader::{Batch, Harvest, Message, Portion};
-use super::requests::{nothing, notification, pop_header};
-use super::revive_log_reader::OWN_QUEUE;
-use super::service::Tenure;
+use super::long_poll::{PollKind, ReadState};
+use super::reader::{PollBatch, ReadResult, PoppedMessage, QueueBatch};
+use super::requests::{empty_response, notification_response, pop_header};
+use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::service::PopService;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Stamp};
+use crate::broker::pop::inflight::{Checkpoint, GroupQueue, CheckpointKey};
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::PopResponse;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -26,143 +26,143 @@ use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 /// A poll goes on over messages that it does not want for so long after its time is over.
 const OVERTIME_MILLIS: i64 = 200;
 
-impl Tenure {
-    pub fn grant(&mut self, Harvest { pair, starts, batches }: Harvest, cx: &mut Context<'_>) {
-        self.polls.reads -= 1;
-        self.polls.wake(&pair);
-        let reading = self.polls.get_mut(&pair).map(|known| std::mem::replace(&mut known.reading, Reading::No));
+impl PopService {
+    pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets: starts, batches }: ReadResult, cx: &mut Context<'_>) {
+        self.polls.reads_in_progress -= 1;
+        self.polls.wake(&topic_group);
+        let reading = self.polls.get_mut(&topic_group).map(|subscription| std::mem::replace(&mut subscription.read_state, ReadState::Idle));
         match batches {
-            _ if reading != Some(Reading::Yes) => {}
+            _ if reading != Some(ReadState::InProgress) => {}
             Ok(batches) => {
-                starts.iter().for_each(|(queue, start)| self.start_at(queue, *start, cx));
-                batches.into_iter().for_each(|batch| self.grant_batch(&pair, batch, cx));
+                starts.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
+                batches.into_iter().for_each(|batch| self.deliver_batch(&topic_group, batch, cx));
             }
             Err(reason) => {
-                let (error, polls) = (Error::Read { reason }, self.polls.take(&pair, &|_| true));
+                let (error, polls) = (Error::Read { reason }, self.polls.take(&topic_group, &|_| true));
                 cx.effects
                     .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
             }
         }
     }
 
-    fn grant_batch(&mut self, pair: &TopicGroup, mut batch: Batch, cx: &mut Context<'_>) {
+    fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
         let (to, kind) = (batch.poll.to, batch.poll.kind);
-        let is_current = kind != Kind::Pop || batch.portions.iter().all(|portion| self.is_current(portion, &batch));
-        if !is_current || !self.polls.of(pair).any(|poll| poll.to == to) {
+        let is_current = kind != PollKind::Pop || batch.queue_batches.iter().all(|portion| self.is_current(portion, &batch));
+        if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.to == to) {
             return;
         }
         // A queue that cannot be read on is not tried over and over.
-        let is_stuck = batch.portions.iter().any(|portion| portion.covered.is_empty() && portion.lost.is_empty());
+        let is_stuck = batch.queue_batches.iter().any(|portion| portion.scanned.is_empty() && portion.lost.is_empty());
         let pop_time = self.pop_time(&batch, cx.turn);
-        for portion in &batch.portions {
-            portion.lost.iter().for_each(|offset| self.give_up(&portion.queue, *offset, cx));
+        for portion in &batch.queue_batches {
+            portion.lost.iter().for_each(|offset| self.drop_lost_message(&portion.queue, *offset, cx));
         }
         match kind {
-            Kind::Pop => self.lease_batch(&mut batch, pop_time, cx),
-            Kind::Notification | Kind::Peek => self.note_passed(pair, &batch),
+            PollKind::Pop => self.lease_batch(&mut batch, pop_time, cx),
+            PollKind::Notification | PollKind::Peek => self.record_scanned_offsets(topic_group, &batch),
         }
-        batch.portions.retain(|portion| !portion.messages.is_empty());
-        if !batch.portions.is_empty() {
-            let answer = match kind {
-                Kind::Notification => notification(true, false),
-                Kind::Pop | Kind::Peek => found(pair, &batch, pop_time, cx.turn),
+        batch.queue_batches.retain(|portion| !portion.messages.is_empty());
+        if !batch.queue_batches.is_empty() {
+            let response = match kind {
+                PollKind::Notification => notification_response(true, false),
+                PollKind::Pop | PollKind::Peek => found_response(topic_group, &batch, pop_time, cx.turn),
             };
-            self.journal.answers.push((to, answer));
-        } else if is_stuck || cx.turn.time.steady.since(batch.poll.until) >= OVERTIME_MILLIS {
-            cx.effects.push(nothing(&batch.poll, cx.turn));
+            self.journal.responses.push((to, response));
+        } else if is_stuck || cx.turn.time.steady.since(batch.poll.deadline) >= OVERTIME_MILLIS {
+            cx.effects.push(empty_response(&batch.poll, cx.turn));
         } else {
             return;
         }
-        self.polls.take(pair, &|poll| poll.to == to);
+        self.polls.take(topic_group, &|poll| poll.to == to);
     }
 
     /// Whether the group stands where it stood when the read began.
-    fn is_current(&self, portion: &Portion, batch: &Batch) -> bool {
+    fn is_current(&self, portion: &QueueBatch, batch: &PollBatch) -> bool {
         let Some(cursor) = self.leases.cursor(&portion.queue) else { return false };
-        let checkpoint = |message: &Message| self.leases.find(&portion.queue, message.lease.offset).map(|(id, ..)| id);
-        cursor.next == portion.covered.start
-            && (batch.is_repetition || !(batch.poll.is_ordered && cursor.is_blocked()))
-            && portion.messages.iter().all(|message| message.before.is_none() || message.before == checkpoint(message))
+        let checkpoint = |message: &PoppedMessage| self.leases.find(&portion.queue, message.lease.offset).map(|(id, ..)| id);
+        cursor.next == portion.scanned.start
+            && (batch.is_resent || !(batch.poll.is_ordered && cursor.is_blocked()))
+            && portion.messages.iter().all(|message| message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message))
     }
 
     /// Now, but later than any checkpoint that it replaces: pop times tell the checkpoints of a message apart.
-    fn pop_time(&self, batch: &Batch, turn: &Turn) -> Millis {
-        let replaced = batch.portions.iter().flat_map(|Portion { queue, messages, .. }| {
+    fn pop_time(&self, batch: &PollBatch, turn: &Turn) -> Millis {
+        let replaced = batch.queue_batches.iter().flat_map(|QueueBatch { queue, messages, .. }| {
             messages.iter().filter_map(|message| self.leases.find(queue, message.lease.offset))
         });
         replaced
-            .map(|(_, before, _)| before.stamp.pop_time.plus(1))
+            .map(|(_, before, _)| before.key.pop_time.plus(1))
             .fold(turn.time.wall.max(self.earliest_pop_time), Millis::max)
     }
 
-    fn note_passed(&mut self, pair: &TopicGroup, batch: &Batch) {
-        let mut all = self.polls.get_mut(pair).into_iter().flat_map(|subscription| &mut subscription.waiting);
+    fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
+        let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|subscription| &mut subscription.waiting);
         if let Some(waiting) = all.find(|waiting| waiting.poll.to == batch.poll.to) {
-            waiting.passed.extend(batch.portions.iter().map(|portion| (portion.queue.clone(), portion.covered.end)));
+            waiting.scanned_to.extend(batch.queue_batches.iter().map(|portion| (portion.queue.clone(), portion.scanned.end)));
         }
     }
 
-    fn lease_batch(&mut self, batch: &mut Batch, pop_time: Millis, cx: &mut Context<'_>) {
+    fn lease_batch(&mut self, batch: &mut PollBatch, pop_time: Millis, cx: &mut Context<'_>) {
         let (poll, now) = (&batch.poll, cx.turn.time.steady);
-        for Portion { queue, messages, covered, .. } in &mut batch.portions {
+        for QueueBatch { queue, messages, scanned: covered, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = covered.end;
-            for Message { lease, before, .. } in messages.iter_mut() {
+            for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
                 // It may have been copied forward during the read.
-                let before = before.and_then(|_| self.leases.find(queue, lease.offset));
-                *lease = before.map_or(*lease, |(.., lease)| lease);
-                if !batch.is_repetition {
-                    let counts = before.is_some_and(|(_, checkpoint, _)| !checkpoint.is_suspended);
-                    (lease.since, lease.repeats) = (pop_time, lease.repeats.saturating_add(counts.into()));
+                let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
+                *lease = previous.map_or(*lease, |(.., lease)| lease);
+                if !batch.is_resent {
+                    let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.is_suspended);
+                    (lease.delivered_at, lease.redeliveries) = (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
                 }
             }
             if let Some(first) = messages.first() {
-                let stamp = Stamp {
+                let key = CheckpointKey {
                     start: first.lease.offset,
                     pop_time,
                     invisible_time: poll.invisible_time,
-                    revive_queue: OWN_QUEUE,
+                    revive_queue: NATIVE_REVIVE_QUEUE,
                     is_ordered: poll.is_ordered,
                     queue: queue.clone(),
                 };
                 let leases = messages.iter().map(|message| message.lease).collect();
-                self.lease(Checkpoint { attempt: poll.attempt.clone(), ..Checkpoint::new(stamp, leases, now) });
+                self.add_checkpoint(Checkpoint { attempt_id: poll.attempt_id.clone(), ..Checkpoint::new(key, leases, now) });
                 let bytes = messages.iter().map(|message| message.record.len() as u64).sum();
-                cx.stats.handed_out(now, &queue.pair.topic, &queue.pair.group, messages.len() as u64, bytes);
-                cx.stats.got.add(now, messages.len() as u64);
-                cx.stats.found.add(now, 1);
+                cx.stats.record_delivery(now, &queue.topic_group.topic, &queue.topic_group.group, messages.len() as u64, bytes);
+                cx.stats.delivered.add(now, messages.len() as u64);
+                cx.stats.pulls_found.add(now, 1);
             }
-            cx.offsets.pulled(&queue.pair.topic, &queue.pair.group, queue.id, covered.end);
-            self.moved(queue, cx);
+            cx.offsets.pulled(&queue.topic_group.topic, &queue.topic_group.group, queue.id, covered.end);
+            self.on_cursor_moved(queue, cx);
         }
     }
 
     /// The store has a message in flight no more.
-    pub fn give_up(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
+    pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
-            tracing::warn!(broker = %cx.turn.identity, of = %queue.pair, queue = %queue.id, %offset, "popped message is gone");
-            self.finish(queue, offset, cx);
+            tracing::warn!(broker = %cx.turn.identity, of = %queue.topic_group, queue = %queue.id, %offset, "popped message is gone");
+            self.finish_message(queue, offset, cx);
         }
     }
 }
 
 /// The answer with messages.
-fn found(pair: &TopicGroup, batch: &Batch, pop_time: Millis, turn: &Turn) -> Command {
-    let header = PopResponse { rest_num: batch.rest as i64, ..pop_header(&batch.poll, pop_time) };
-    let all = batch.portions.iter().flat_map(|portion| &portion.messages);
+fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
+    let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
+    let all = batch.queue_batches.iter().flat_map(|portion| &portion.messages);
     let mut body = BytesMut::with_capacity(all.map(|message| message.record.len()).sum());
     let mut infos = OffsetInfos::default();
-    for Portion { queue, messages, .. } in &batch.portions {
+    for QueueBatch { queue, messages, .. } in &batch.queue_batches {
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
-        let (source, start) = (Source::of(&queue.pair.topic), offsets.first().copied().unwrap_or_default());
+        let (source, start) = (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
         // Clients take the order count for all attempts, and ignore it for a retry that carries its handle.
-        let counts_in_header = batch.poll.is_ordered && queue.pair.topic == pair.topic;
+        let has_counts_in_header = batch.poll.is_ordered && queue.topic_group.topic == topic_group.topic;
         infos.add(source, queue.id, start, &offsets);
-        if counts_in_header {
-            let counts: Vec<_> = messages.iter().map(|message| (message.lease.offset, message.lease.repeats)).collect();
+        if has_counts_in_header {
+            let counts: Vec<_> = messages.iter().map(|message| (message.lease.offset, message.lease.redeliveries)).collect();
             infos.add_order_counts(source, queue.id, &counts);
         }
         let is_renamed =
-            queue.pair.topic != pair.topic && batch.poll.kind == Kind::Pop && !turn.config.pop.names_retry_topic;
+            queue.topic_group.topic != topic_group.topic && batch.poll.kind == PollKind::Pop && !turn.config.pop.names_retry_topic;
         for message in messages {
             let handle = Handle {
                 start,
@@ -174,44 +174,44 @@ fn found(pair: &TopicGroup, batch: &Batch, pop_time: Millis, turn: &Turn) -> Com
                 queue: queue.id,
                 offset: message.lease.offset,
             };
-            let repeats = if counts_in_header { 0 } else { message.lease.repeats };
-            let is_as_stored = !is_renamed && repeats == 0 && message.lease.copy.is_none();
-            let renamed = is_renamed.then_some((&*pair.topic, handle));
-            if is_as_stored || put_changed(message, queue, renamed, repeats, &mut body).is_none() {
+            let repeats = if has_counts_in_header { 0 } else { message.lease.redeliveries };
+            let is_as_stored = !is_renamed && repeats == 0 && message.lease.kept_offset.is_none();
+            let renamed = is_renamed.then_some((&*topic_group.topic, handle));
+            if is_as_stored || encode_rewritten(message, queue, renamed, repeats, &mut body).is_none() {
                 body.extend_from_slice(&message.record);
             }
         }
     }
-    let mut answer = Command { remark: Some("FOUND".to_owned()), body: body.freeze().into(), ..ok() };
+    let mut response = Command { remark: Some("FOUND".to_owned()), body: body.freeze().into(), ..ok() };
     PopResponse {
         start_offset_info: Some(&infos.starts),
         msg_offset_info: Some(&infos.offsets),
         order_count_info: batch.poll.is_ordered.then_some(&infos.order_counts),
         ..header
     }
-    .encode(&mut answer.ext);
-    answer
+    .encode(&mut response.ext);
+    response
 }
 
 /// Writes a message as one of `queue`. One of a retry topic that is `renamed` to the popped topic carries its handle, which its consumer could
 /// not make then. None when its properties have no room for that.
-fn put_changed(
-    message: &Message,
+fn encode_rewritten(
+    message: &PoppedMessage,
     queue: &GroupQueue,
     renamed: Option<(&str, Handle<'_>)>,
     repeats: i32,
     body: &mut BytesMut,
 ) -> Option<()> {
     let stored = RecordView::parse(&message.record, BodyCrc::Trust).ok()?;
-    let mut text: Cow<'_, str> = stored.properties_text();
+    let mut properties_text: Cow<'_, str> = stored.properties_text();
     if let Some((_, handle)) = renamed {
-        properties::set(text.to_mut(), key::POP_CK, &handle.to_string());
+        properties::set(properties_text.to_mut(), key::POP_CK, &handle.to_string());
     }
     let changed = NewRecord {
-        topic: renamed.map_or(&queue.pair.topic, |(topic, _)| topic),
+        topic: renamed.map_or(&queue.topic_group.topic, |(topic, _)| topic),
         queue_id: queue.id,
         reconsume_times: stored.reconsume_times.saturating_add(repeats),
-        properties: text.as_bytes(),
+        properties: properties_text.as_bytes(),
         ..stored.to_new()
     };
     let start = body.len();

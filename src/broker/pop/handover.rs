@@ -5,39 +5,39 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::revive_log_reader::OWN_QUEUE;
-use super::service::Tenure;
-use super::{Context, Pops};
+use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::service::PopService;
+use super::{Context, PopState};
 use crate::broker::engine::context::Turn;
 use crate::broker::offsets::ConsumerOffsets;
-use crate::broker::pop::inflight::records::Record;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Stamp};
+use crate::broker::pop::inflight::records::ReviveRecord;
+use crate::broker::pop::inflight::{Checkpoint, GroupQueue, CheckpointKey};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
 
 /// Bytes of the records that a slave hands over; it is all of them or none.
-const HANDED_BYTES_MAX: usize = 8 << 20;
+const HANDOVER_BYTES_MAX: usize = 8 << 20;
 
 /// Acks that it keeps for that, of messages that its master had given out.
 const ACKS_MAX: usize = 10_000;
 
 /// A record of a slave.
 #[derive(Debug)]
-pub(super) struct Handed {
-    record: Record,
+pub(super) struct HandoverRecord {
+    record: ReviveRecord,
     /// Of a checkpoint: its group's committed offset at that slave, once the slave has said it.
     committed: Option<QueueOffset>,
 }
 
-impl Pops {
+impl PopState {
     /// The records of a slave that acts; empty when there are none, or too many.
     #[must_use]
     pub fn hand_over(&mut self, turn: &Turn) -> Bytes {
-        let Some(tenure) = self.tenure.as_mut().filter(|tenure| !tenure.writes && tenure.is_loaded) else {
+        let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_loaded) else {
             return Bytes::new();
         };
-        let records = tenure.unwritable(turn);
-        tenure.is_handed_over = records.is_some();
+        let records = service.encode_handover(turn);
+        service.is_handed_over = records.is_some();
         records.unwrap_or_default()
     }
 
@@ -45,93 +45,93 @@ impl Pops {
     ///
     /// # Errors
     /// When it is no run of records.
-    pub fn take_over(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
+    pub fn receive_handover(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
         let read = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
-            let record = Record::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
-            Ok(Handed { record, committed: None })
+            let record = ReviveRecord::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
+            Ok(HandoverRecord { record, committed: None })
         });
-        self.handed.insert(address.to_owned(), read.collect::<Result<_, String>>()?);
+        self.handovers.insert(address.to_owned(), read.collect::<Result<_, String>>()?);
         Ok(())
     }
 
     /// The offsets of that slave, which it tells afterwards.
-    pub fn note_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
-        for Handed { record, committed } in self.handed.get_mut(address).into_iter().flatten() {
-            if let Record::Checkpoint { checkpoint, .. } = record {
-                *committed = offsets.committed(&checkpoint.stamp.queue.pair, checkpoint.stamp.queue.id);
+    pub fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
+        for HandoverRecord { record, committed } in self.handovers.get_mut(address).into_iter().flatten() {
+            if let ReviveRecord::Checkpoint { checkpoint, .. } = record {
+                *committed = offsets.committed(&checkpoint.key.queue.topic_group, checkpoint.key.queue.id);
             }
         }
     }
 }
 
-impl Tenure {
+impl PopService {
     /// A message is acknowledged at a slave. Its master has to hear of it if the log says that it is in flight.
-    pub fn note_ack(&mut self, queue: &GroupQueue, offset: QueueOffset) {
-        if !self.writes
+    pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+        if !self.can_write
             && self.acks_for_master.len() < ACKS_MAX
             && let Some((_, checkpoint, lease)) = self.leases.find(queue, offset)
-            && lease.anchor.is_some()
+            && lease.revive_position.is_some()
         {
-            self.acks_for_master.push((checkpoint.stamp.clone(), offset));
+            self.acks_for_master.push((checkpoint.key.clone(), offset));
         }
     }
 
-    fn unwritable(&self, turn: &Turn) -> Option<Bytes> {
+    fn encode_handover(&self, turn: &Turn) -> Option<Bytes> {
         let writer = self.writer(turn);
-        let acks = self.acks_for_master.iter().map(|(stamp, offset)| writer.ack(stamp, &[*offset]));
+        let acks = self.acks_for_master.iter().map(|(key, offset)| writer.ack(key, &[*offset]));
         let checkpoints =
-            self.leases.checkpoints().values().filter(|checkpoint| checkpoint.pins).filter_map(|checkpoint| {
-                Some(writer.checkpoint(checkpoint, self.leases.cursor(&checkpoint.stamp.queue)?.next))
+            self.leases.checkpoints().values().filter(|checkpoint| checkpoint.pins_offset).filter_map(|checkpoint| {
+                Some(writer.checkpoint(checkpoint, self.leases.cursor(&checkpoint.key.queue)?.next))
             });
         let mut bytes = BytesMut::new();
         for message in acks.chain(checkpoints) {
-            record::encode(&message.as_record(), &mut bytes).ok().filter(|_| bytes.len() <= HANDED_BYTES_MAX)?;
+            record::encode(&message.as_record(), &mut bytes).ok().filter(|_| bytes.len() <= HANDOVER_BYTES_MAX)?;
         }
         Some(bytes.freeze())
     }
 
     /// Does what the slave would have written.
-    pub fn inherit(&mut self, Handed { record, committed }: Handed, cx: &mut Context<'_>) {
+    pub fn apply_handover_record(&mut self, HandoverRecord { record, committed }: HandoverRecord, cx: &mut Context<'_>) {
         match record {
-            Record::Checkpoint { checkpoint, next: Some(next) } => {
+            ReviveRecord::Checkpoint { checkpoint, next: Some(next) } => {
                 // A group that stands further back here was reset or deleted, and the slave has not heard of it.
-                let GroupQueue { pair, id } = &checkpoint.stamp.queue;
-                if committed.is_some() && cx.offsets.committed(pair, *id) >= committed {
-                    self.inherit_checkpoint(*checkpoint, next, cx);
+                let GroupQueue { topic_group, id } = &checkpoint.key.queue;
+                if committed.is_some() && cx.offsets.committed(topic_group, *id) >= committed {
+                    self.apply_handover_checkpoint(*checkpoint, next, cx);
                 }
             }
-            Record::Ack { queue, pop_time, offsets } => {
+            ReviveRecord::Ack { queue, pop_time, offsets } => {
                 for offset in offsets {
-                    if self.pop_time_of(&queue, offset).is_some_and(|known| known <= pop_time) {
-                        self.finish(&queue, offset, cx);
+                    if self.pop_time_of(&queue, offset).is_some_and(|current_pop_time| current_pop_time <= pop_time) {
+                        self.finish_message(&queue, offset, cx);
                     }
                 }
             }
-            Record::Checkpoint { .. } | Record::Revival(_) | Record::Reset(_) => {}
+            ReviveRecord::Checkpoint { .. } | ReviveRecord::ReviveMarker(_) | ReviveRecord::Reset(_) => {}
         }
     }
 
-    fn inherit_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
-        let Stamp { queue, pop_time, .. } = checkpoint.stamp.clone();
+    fn apply_handover_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
+        let CheckpointKey { queue, pop_time, .. } = checkpoint.key.clone();
         // The slave had messages that this log has not.
-        if next > cx.turn.view.queue_range(&queue.pair.topic, queue.id).max {
+        if next > cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max {
             return;
         }
-        self.adopt_cursor(&queue, cx);
+        self.init_cursor_from_committed(&queue, cx);
         let cursor = self.leases.cursor_mut(&queue);
         cursor.next = cursor.next.max(next);
         checkpoint.leases.retain(|lease| self.pop_time_of(&queue, lease.offset) < Some(pop_time));
         if !checkpoint.leases.is_empty() {
-            checkpoint.stamp.revive_queue = OWN_QUEUE;
-            self.lease(Checkpoint { acks_until: None, ..checkpoint });
+            checkpoint.key.revive_queue = NATIVE_REVIVE_QUEUE;
+            self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
         // No offset is committed before the next round: a further checkpoint may have earlier messages.
-        self.commits.copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
-        self.moved(&queue, cx);
+        self.commits.on_message_copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+        self.on_cursor_moved(&queue, cx);
     }
 
     fn pop_time_of(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<Millis> {
-        self.leases.find(queue, offset).map(|(_, known, _)| known.stamp.pop_time)
+        self.leases.find(queue, offset).map(|(_, current_pop_time, _)| current_pop_time.key.pop_time)
     }
 }

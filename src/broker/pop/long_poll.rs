@@ -15,7 +15,7 @@ use crate::remoting::ConnectionId;
 use crate::store::Arrival;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PollKind {
     Pop,
     Notification,
     Peek,
@@ -26,7 +26,7 @@ pub(super) enum Kind {
 pub(super) struct Poll {
     pub to: RequestId,
     pub connection: ConnectionId,
-    pub kind: Kind,
+    pub kind: PollKind,
     /// None for all.
     pub queue: Option<QueueId>,
     pub messages_max: usize,
@@ -34,58 +34,58 @@ pub(super) struct Poll {
     pub is_ordered: bool,
     /// A new group begins with the oldest message.
     pub from_oldest: bool,
-    pub attempt: Option<Arc<str>>,
+    pub attempt_id: Option<Arc<str>>,
     pub tags: TagFilter,
     pub filter: Option<Arc<Filter>>,
     /// Then it is answered without messages.
-    pub until: Moment,
+    pub deadline: Moment,
     /// By how many milliseconds it came too late, if that is more than a delay in the network explains.
     pub late_millis: Option<i64>,
     /// It would wait, but too many do.
-    pub is_one_too_many: bool,
+    pub is_over_limit: bool,
 }
 
 impl Poll {
     /// The connection that needs room for its messages. A notification carries none.
     pub fn recipient(&self) -> Option<ConnectionId> {
-        (self.kind != Kind::Notification).then_some(self.connection)
+        (self.kind != PollKind::Notification).then_some(self.connection)
     }
 
     /// Whether it reads a queue of its topic, or of a retry topic. Ordered pops read retries too: the group may have been unordered before.
-    pub fn reads(&self, queue: QueueId, is_retry: bool) -> bool {
+    pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|own| own == queue)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingPoll {
     pub poll: Arc<Poll>,
     /// It may repeat a pop whose answer was lost.
-    pub may_repeat: bool,
+    pub may_be_resent: bool,
     /// It was not served at some time because its connection had no room.
     pub was_congested: bool,
     /// Who only looks moves no cursor, and remembers by itself what it does not want.
-    pub passed: BTreeMap<GroupQueue, QueueOffset>,
+    pub scanned_to: BTreeMap<GroupQueue, QueueOffset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
-    No,
-    Yes,
+pub(super) enum ReadState {
+    Idle,
+    InProgress,
     /// The group was moved meanwhile.
-    InVain,
+    Invalidated,
 }
 
 /// The polls of one group for one topic.
 #[derive(Debug)]
 pub(super) struct Subscription {
     /// In the order in which they are served.
-    pub waiting: VecDeque<Waiting>,
-    pub reading: Reading,
+    pub waiting: VecDeque<WaitingPoll>,
+    pub read_state: ReadState,
     /// Its retry topics, v1 and v2.
     pub retry_topics: [Arc<str>; 2],
     /// Pops so far, which take turns with the queue that they begin with.
-    pub served: usize,
+    pub pops_served: usize,
 }
 
 #[derive(Debug, Default)]
@@ -98,9 +98,9 @@ pub(super) struct Polls {
     by_connection: BTreeMap<ConnectionId, usize>,
     /// Those to look at.
     woken: VecDeque<TopicGroup>,
-    is_woken: BTreeSet<TopicGroup>,
+    woken_set: BTreeSet<TopicGroup>,
     /// Reads under way.
-    pub reads: usize,
+    pub reads_in_progress: usize,
 }
 
 impl Polls {
@@ -109,52 +109,52 @@ impl Polls {
         self.deadlines.len()
     }
 
-    pub fn of_connection(&self, connection: ConnectionId) -> usize {
+    pub fn count_for_connection(&self, connection: ConnectionId) -> usize {
         self.by_connection.get(&connection).copied().unwrap_or_default()
     }
 
-    pub fn get(&self, pair: &TopicGroup) -> Option<&Subscription> {
-        self.subscriptions.get(pair)
+    pub fn get(&self, topic_group: &TopicGroup) -> Option<&Subscription> {
+        self.subscriptions.get(topic_group)
     }
 
-    pub fn get_mut(&mut self, pair: &TopicGroup) -> Option<&mut Subscription> {
-        self.subscriptions.get_mut(pair)
+    pub fn get_mut(&mut self, topic_group: &TopicGroup) -> Option<&mut Subscription> {
+        self.subscriptions.get_mut(topic_group)
     }
 
-    pub fn of(&self, pair: &TopicGroup) -> impl Iterator<Item = &Arc<Poll>> {
-        self.get(pair).into_iter().flat_map(|subscription| &subscription.waiting).map(|waiting| &waiting.poll)
+    pub fn iter_for(&self, topic_group: &TopicGroup) -> impl Iterator<Item = &Arc<Poll>> {
+        self.get(topic_group).into_iter().flat_map(|subscription| &subscription.waiting).map(|waiting| &waiting.poll)
     }
 
-    pub fn add(&mut self, pair: &TopicGroup, poll: Poll) {
-        self.deadlines.insert((poll.until, poll.to), pair.clone());
+    pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
+        self.deadlines.insert((poll.deadline, poll.to), topic_group.clone());
         *self.by_connection.entry(poll.connection).or_default() += 1;
-        let subscription = self.subscriptions.entry(pair.clone()).or_insert_with(|| {
+        let subscription = self.subscriptions.entry(topic_group.clone()).or_insert_with(|| {
             let retry_topics =
-                [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&pair.topic, &pair.group).into());
-            for topic in retry_topics.iter().chain([&pair.topic]) {
-                self.readers.entry(Arc::clone(topic)).or_default().push(pair.clone());
+                [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
+            for topic in retry_topics.iter().chain([&topic_group.topic]) {
+                self.readers.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
             // A group that pops seldom is not to begin with the same queue each time.
-            Subscription { waiting: VecDeque::new(), reading: Reading::No, retry_topics, served: poll.to.0 as usize }
+            Subscription { waiting: VecDeque::new(), read_state: ReadState::Idle, retry_topics, pops_served: poll.to.0 as usize }
         });
-        let may_repeat = poll.attempt.is_some();
-        subscription.waiting.push_back(Waiting {
+        let may_be_resent = poll.attempt_id.is_some();
+        subscription.waiting.push_back(WaitingPoll {
             poll: Arc::new(poll),
-            may_repeat,
+            may_be_resent,
             was_congested: false,
-            passed: BTreeMap::new(),
+            scanned_to: BTreeMap::new(),
         });
-        self.wake(pair);
+        self.wake(topic_group);
     }
 
     /// Takes polls of one group and topic away, to be answered.
-    pub fn take(&mut self, pair: &TopicGroup, wanted: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        let Some(subscription) = self.subscriptions.get_mut(pair) else { return Vec::new() };
+    pub fn take(&mut self, topic_group: &TopicGroup, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
+        let Some(subscription) = self.subscriptions.get_mut(topic_group) else { return Vec::new() };
         let mut taken = Vec::new();
-        subscription.waiting.retain(|Waiting { poll, .. }| {
-            let is_wanted = wanted(poll);
+        subscription.waiting.retain(|WaitingPoll { poll, .. }| {
+            let is_wanted = predicate(poll);
             if is_wanted {
-                self.deadlines.remove(&(poll.until, poll.to));
+                self.deadlines.remove(&(poll.deadline, poll.to));
                 *self.by_connection.entry(poll.connection).or_default() -= 1;
                 taken.push(Arc::clone(poll));
             }
@@ -164,43 +164,43 @@ impl Polls {
     }
 
     /// The same of all groups.
-    pub fn take_all(&mut self, wanted: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        let has_one = |pair: &&TopicGroup| self.of(pair).any(|poll| wanted(poll));
-        let pairs: Vec<_> = self.subscriptions.keys().filter(has_one).cloned().collect();
-        pairs.iter().flat_map(|pair| self.take(pair, wanted)).collect()
+    pub fn take_all(&mut self, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
+        let has_match = |topic_group: &&TopicGroup| self.iter_for(topic_group).any(|poll| predicate(poll));
+        let topic_groups: Vec<_> = self.subscriptions.keys().filter(has_match).cloned().collect();
+        topic_groups.iter().flat_map(|topic_group| self.take(topic_group, predicate)).collect()
     }
 
     /// Forgets groups that do not poll now.
-    pub fn forget_idle(&mut self) {
-        self.subscriptions.retain(|_, known| !known.waiting.is_empty() || known.reading != Reading::No);
+    pub fn remove_idle(&mut self) {
+        self.subscriptions.retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
         self.by_connection.retain(|_, polls| *polls > 0);
-        self.readers.retain(|_, pairs| {
-            pairs.retain(|pair| self.subscriptions.contains_key(pair));
-            !pairs.is_empty()
+        self.readers.retain(|_, topic_groups| {
+            topic_groups.retain(|topic_group| self.subscriptions.contains_key(topic_group));
+            !topic_groups.is_empty()
         });
     }
 
     /// Of each group the first poll that wants the message is served next; a group without one sleeps on.
-    pub fn arrived(&mut self, arrival: &Arrival) {
-        for pair in self.readers.get(&arrival.topic).into_iter().flatten() {
-            let Some(Subscription { waiting, .. }) = self.subscriptions.get_mut(pair) else { continue };
-            let is_retry = pair.topic != arrival.topic;
-            let wants = |Waiting { poll, .. }: &Waiting| {
-                poll.reads(arrival.queue, is_retry) && poll.tags.matches(arrival.tags_code)
+    pub fn on_arrival(&mut self, arrival: &Arrival) {
+        for topic_group in self.readers.get(&arrival.topic).into_iter().flatten() {
+            let Some(Subscription { waiting, .. }) = self.subscriptions.get_mut(topic_group) else { continue };
+            let is_retry = topic_group.topic != arrival.topic;
+            let wants = |WaitingPoll { poll, .. }: &WaitingPoll| {
+                poll.reads_queue(arrival.queue, is_retry) && poll.tags.matches(arrival.tags_code)
             };
-            if !self.is_woken.contains(pair)
+            if !self.woken_set.contains(topic_group)
                 && let Some(first) = waiting.iter().position(wants)
             {
                 waiting.rotate_left(first);
-                self.is_woken.insert(pair.clone());
-                self.woken.push_back(pair.clone());
+                self.woken_set.insert(topic_group.clone());
+                self.woken.push_back(topic_group.clone());
             }
         }
     }
 
-    pub fn wake(&mut self, pair: &TopicGroup) {
-        if self.of(pair).next().is_some() && self.is_woken.insert(pair.clone()) {
-            self.woken.push_back(pair.clone());
+    pub fn wake(&mut self, topic_group: &TopicGroup) {
+        if self.iter_for(topic_group).next().is_some() && self.woken_set.insert(topic_group.clone()) {
+            self.woken.push_back(topic_group.clone());
         }
     }
 
@@ -208,23 +208,23 @@ impl Polls {
     pub fn wake_reader_of(&mut self, stored: &TopicGroup) {
         self.wake(stored);
         if topic_name::is_retry(&stored.topic) {
-            self.wake(&popped(stored));
+            self.wake(&subscribed_topic_group(stored));
         }
     }
 
     /// What is being read of `stored` is not given out.
-    pub fn void_read(&mut self, stored: &TopicGroup) {
-        if let Some(subscription) = self.get_mut(&popped(stored)).filter(|known| known.reading == Reading::Yes) {
-            subscription.reading = Reading::InVain;
+    pub fn invalidate_read(&mut self, stored: &TopicGroup) {
+        if let Some(subscription) = self.get_mut(&subscribed_topic_group(stored)).filter(|candidate| candidate.read_state == ReadState::InProgress) {
+            subscription.read_state = ReadState::Invalidated;
         }
         self.wake_reader_of(stored);
     }
 
     pub fn wake_overdue(&mut self, now: Moment) {
         while self.next_deadline().is_some_and(|until| until <= now)
-            && let Some((_, pair)) = self.deadlines.pop_first()
+            && let Some((_, topic_group)) = self.deadlines.pop_first()
         {
-            self.wake(&pair);
+            self.wake(&topic_group);
         }
     }
 
@@ -233,9 +233,9 @@ impl Polls {
     }
 
     pub fn next_woken(&mut self) -> Option<TopicGroup> {
-        let pair = self.woken.pop_front()?;
-        self.is_woken.remove(&pair);
-        Some(pair)
+        let topic_group = self.woken.pop_front()?;
+        self.woken_set.remove(&topic_group);
+        Some(topic_group)
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
@@ -244,7 +244,7 @@ impl Polls {
 }
 
 /// The topic that a group pops to get what is in `stored`.
-pub(super) fn popped(stored: &TopicGroup) -> TopicGroup {
+pub(super) fn subscribed_topic_group(stored: &TopicGroup) -> TopicGroup {
     match topic_name::is_retry(&stored.topic) {
         true => TopicGroup { topic: Source::popped_topic(&stored.topic, &stored.group).into(), ..stored.clone() },
         false => stored.clone(),

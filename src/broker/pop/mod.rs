@@ -48,7 +48,7 @@ use std::sync::Arc;
 
 use super::engine::context::Turn;
 use super::engine::scan::Scan;
-use super::filter::sql::Filters;
+use super::filter::sql::FilterCache;
 use super::metadata::Catalogue;
 use super::metrics::stats::Stats;
 use super::offsets::ConsumerOffsets;
@@ -59,37 +59,37 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::store::Append;
-use inflight::{CheckpointId, GroupQueue, Lease, Leases, order_info};
+use inflight::{CheckpointId, GroupQueue, Lease, LeaseTable, order_info};
 
-pub use super::metrics::snapshot::PopFigures;
-use service::Tenure;
+pub use super::metrics::snapshot::PopMetrics;
+use service::PopService;
 
 /// POP at one broker.
 #[derive(Debug, Default)]
-pub struct Pops {
+pub struct PopState {
     /// None while another broker serves the consumers.
-    tenure: Option<Box<Tenure>>,
+    service: Option<Box<PopService>>,
     /// Tenures so far.
-    tenures: u64,
+    services_started: u64,
     /// After a failed write the next one begins no sooner.
     paused_until: Option<Moment>,
     /// Requests that wait until the log is read, oldest first.
-    early: VecDeque<Early>,
+    deferred_requests: VecDeque<DeferredRequest>,
     /// What operators have done since the last upkeep of a tenure.
-    notices: Vec<Notice>,
+    admin_changes: Vec<AdminChange>,
     /// The responses to those operations, until the log has their effects.
-    admin_answers: admin_responses::AdminAnswers,
+    admin_responses: admin_responses::AdminResponses,
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
     /// What slaves have handed over, by their addresses, for as long.
-    handed: BTreeMap<String, Vec<handover::Handed>>,
+    handovers: BTreeMap<String, Vec<handover::HandoverRecord>>,
 }
 
-impl Pops {
+impl PopState {
     /// Of a broker that starts with this `consumerOrderInfo.json`.
     #[must_use]
-    pub fn new(order_file: Option<Vec<u8>>) -> Pops {
-        Pops { order_file, ..Pops::default() }
+    pub fn new(order_file: Option<Vec<u8>>) -> PopState {
+        PopState { order_file, ..PopState::default() }
     }
 
     /// What that file is to hold when the broker stops; none where nobody has popped.
@@ -100,57 +100,57 @@ impl Pops {
 
     /// The messages in flight, where consumers are served.
     #[must_use]
-    pub fn leases(&self) -> Option<&Leases> {
-        self.tenure.as_ref().filter(|tenure| tenure.is_loaded).map(|tenure| &tenure.leases)
+    pub fn leases(&self) -> Option<&LeaseTable> {
+        self.service.as_ref().filter(|service| service.is_loaded).map(|service| &service.leases)
     }
 
-    /// An operator has moved a group, maybe to where it was. Its messages in flight before `keeps_before` stay in flight.
-    pub fn group_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId, keeps_before: QueueOffset) {
-        let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        self.notice(Notice::Reset { queue: GroupQueue { pair, id }, keeps_before });
+    /// An operator has moved a group, maybe to where it was. Its messages in flight before `keep_before` stay in flight.
+    pub fn on_offset_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId, keep_before: QueueOffset) {
+        let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        self.queue_admin_change(AdminChange::Reset { queue: GroupQueue { topic_group, id }, keep_before });
     }
 
     /// A topic was deleted.
-    pub fn topic_gone(&mut self, topic: &Arc<str>) {
-        self.notice(Notice::TopicGone(Arc::clone(topic)));
+    pub fn on_topic_deleted(&mut self, topic: &Arc<str>) {
+        self.queue_admin_change(AdminChange::TopicDeleted(Arc::clone(topic)));
     }
 
     /// A group was deleted, with or without its offsets.
-    pub fn group_gone(&mut self, group: &Arc<str>, keeps_offsets: bool) {
-        self.notice(Notice::GroupGone { group: Arc::clone(group), keeps_offsets });
+    pub fn on_group_deleted(&mut self, group: &Arc<str>, keeps_offsets: bool) {
+        self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
 
     /// Whether the response to a request has to wait for the effects of an admin operation.
     #[must_use]
-    pub fn expects_admin_answer(&self, to: RequestId) -> bool {
-        self.admin_answers.expects(to)
+    pub fn expects_admin_response(&self, to: RequestId) -> bool {
+        self.admin_responses.is_expected(to)
     }
 
     /// The offsets of some group are deleted or overwritten in this turn.
-    pub fn offsets_replaced(&mut self) {
-        self.notice(Notice::OffsetsReplaced);
+    pub fn on_offsets_replaced(&mut self) {
+        self.queue_admin_change(AdminChange::OffsetsReplaced);
     }
 
     /// The tenure may begin only with the next upkeep, which drops all notices if there is to be none.
-    fn notice(&mut self, notice: Notice) {
-        self.notices.push(notice);
+    fn queue_admin_change(&mut self, change: AdminChange) {
+        self.admin_changes.push(change);
     }
 }
 
 #[derive(Debug)]
-struct Early {
+struct DeferredRequest {
     to: RequestId,
     client: Client,
     command: Command,
-    until: Moment,
+    deadline: Moment,
 }
 
 /// What an operator has done.
 #[derive(Debug)]
-enum Notice {
-    Reset { queue: GroupQueue, keeps_before: QueueOffset },
-    TopicGone(Arc<str>),
-    GroupGone { group: Arc<str>, keeps_offsets: bool },
+enum AdminChange {
+    Reset { queue: GroupQueue, keep_before: QueueOffset },
+    TopicDeleted(Arc<str>),
+    GroupDeleted { group: Arc<str>, keeps_offsets: bool },
     OffsetsReplaced,
 }
 
@@ -159,70 +159,70 @@ struct Context<'a> {
     turn: &'a Turn,
     catalogue: &'a mut Catalogue,
     offsets: &'a mut ConsumerOffsets,
-    filters: &'a mut Filters,
+    filters: &'a mut FilterCache,
     stats: &'a mut Stats,
     effects: &'a mut dyn Effects<PopEffect>,
 }
 
 /// How far the rest of the broker has come.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct BrokerProgress {
     /// No crash and no change of leader takes the log before this.
-    safe: PhysicalOffset,
+    durable_end: PhysicalOffset,
     /// Answers wait for nothing before this.
-    reached: PhysicalOffset,
+    acknowledged_end: PhysicalOffset,
     /// Whether any answer waits; the late ones do not any more.
     has_waiters: bool,
     /// Timers that were due by then are in their topics.
-    timers_fired: Millis,
+    timers_fired_until: Millis,
 }
 
 /// What a scan has found.
 #[derive(Debug)]
-pub struct Scanned {
-    tenure: u64,
-    found: Found,
+pub struct PopScanResult {
+    service_id: u64,
+    output: ScanOutput,
 }
 
-impl Scanned {
+impl PopScanResult {
     /// The bytes of messages that were read for the polls of a connection.
     #[must_use]
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
-        if let Found::Messages(harvest) = &self.found { harvest.bytes_for(connection) } else { 0 }
+        if let ScanOutput::Messages(read_result) = &self.output { read_result.bytes_for(connection) } else { 0 }
     }
 }
 
 #[derive(Debug)]
-enum Found {
-    Records(revive_log_reader::Page),
-    Messages(reader::Harvest),
+enum ScanOutput {
+    ReviveRecords(revive_log_reader::ReviveBatch),
+    Messages(reader::ReadResult),
     /// Nothing was read for this group, because these peers have no room.
     Congested(TopicGroup, Vec<ConnectionId>),
-    Originals(Result<Vec<revive::Original>, String>),
+    MessagesToCopy(Result<Vec<revive::MessageToCopy>, String>),
 }
 
 /// What an append was for.
 #[derive(Debug)]
-pub struct Written {
-    tenure: u64,
-    what: What,
+pub struct PopAppendTag {
+    service_id: u64,
+    purpose: AppendPurpose,
 }
 
 #[derive(Debug)]
-enum What {
+enum AppendPurpose {
     /// A record of the journal, for a queue of the revive topic or for a timer. The last one of a turn has the answers.
-    Record { queue: Option<QueueId>, answers: Vec<(RequestId, Command)> },
+    Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic, between its announcement and the ack of its lease.
-    Retry { id: CheckpointId, lease: Lease, topic: Arc<str> },
+    RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
     /// The copy of a message whose file retention wants.
-    Kept { id: CheckpointId, lease: Lease },
+    KeptCopy { id: CheckpointId, lease: Lease },
 }
 
-impl Written {
+impl PopAppendTag {
     /// Whether it is stored also while the disk refuses sends: consumers go on then. A retry is given out from its place instead.
     #[must_use]
     pub fn is_essential(&self) -> bool {
-        !matches!(self.what, What::Retry { .. })
+        !matches!(self.purpose, AppendPurpose::RetryCopy { .. })
     }
 }
 
@@ -243,6 +243,6 @@ pub enum PopEffect {
         /// The records.
         messages: Append,
         /// What they are for.
-        written: Written,
+        tag: PopAppendTag,
     },
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{Kind, Poll, Reading, Waiting, popped};
-use super::reader::{NewQueue, ReadMessages, Route, Supply};
-use super::requests::{check_readable, nothing};
-use super::service::Tenure;
+use super::long_poll::{PollKind, Poll, ReadState, WaitingPoll, subscribed_topic_group};
+use super::reader::{NewQueue, ReadMessages, PollPlan, QueueBacklog};
+use super::requests::{check_readable, empty_response};
+use super::service::PopService;
 use crate::broker::filter::retry;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::{Cursor, GroupQueue};
@@ -22,7 +22,7 @@ use crate::protocol::topic_name;
 const READS_MAX: usize = 32;
 
 /// Polls that one read serves.
-const ROUTES_MAX: usize = 32;
+const POLLS_PER_READ_MAX: usize = 32;
 
 /// Nothing is read while answers with so many bytes wait for the log.
 const WAITING_BYTES_MAX: usize = 32 << 20;
@@ -41,74 +41,74 @@ pub(super) fn is_saturated(cursor: &Cursor, options: &config::Pop) -> bool {
     cursor.in_flight() > if options.limits_in_flight { options.in_flight_threshold } else { IN_FLIGHT_MAX }
 }
 
-impl Tenure {
+impl PopService {
     pub fn may_read(&self) -> bool {
-        self.polls.reads < READS_MAX && self.journal.waiting_bytes < WAITING_BYTES_MAX
+        self.polls.reads_in_progress < READS_MAX && self.journal.waiting_bytes < WAITING_BYTES_MAX
     }
 
     pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
         self.polls.wake_overdue(cx.turn.time.steady);
         while self.may_read()
-            && let Some(pair) = self.polls.next_woken()
+            && let Some(topic_group) = self.polls.next_woken()
         {
             // The end of a read wakes its group again.
-            if self.polls.get(&pair).is_some_and(|subscription| subscription.reading == Reading::No) {
-                self.serve(&pair, cx);
+            if self.polls.get(&topic_group).is_some_and(|subscription| subscription.read_state == ReadState::Idle) {
+                self.serve(&topic_group, cx);
             }
         }
     }
 
-    fn serve(&mut self, pair: &TopicGroup, cx: &mut Context<'_>) {
-        let (_, topic, group) = match check_readable(&pair.topic, &pair.group, cx) {
+    fn serve(&mut self, topic_group: &TopicGroup, cx: &mut Context<'_>) {
+        let (_, topic, group) = match check_readable(&topic_group.topic, &topic_group.group, cx) {
             Ok(found) => found,
             Err(error) => {
-                let polls = self.polls.take(pair, &|_| true);
+                let polls = self.polls.take(topic_group, &|_| true);
                 return cx
                     .effects
                     .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
             }
         };
-        let mut read = ReadMessages::new(self.number, pair.clone());
-        if !self.plan_repetition(&mut read) {
-            read.supplies = self.supplies(pair, &topic, &mut read.new_queues, cx);
+        let mut read = ReadMessages::new(self.id, topic_group.clone());
+        if !self.plan_resent_poll(&mut read) {
+            read.backlogs = self.backlogs(topic_group, &topic, &mut read.new_queues, cx);
             // No poll is told that there is nothing before the group has a cursor in every queue.
             if read.new_queues.is_empty() {
-                self.plan_routes(&mut read, priority_percent(&topic, &group), cx);
+                self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
             }
         }
-        if let Some(subscription) = self.polls.get_mut(pair).filter(|_| !read.is_empty()) {
-            subscription.reading = Reading::Yes;
-            self.polls.reads += 1;
+        if let Some(subscription) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
+            subscription.read_state = ReadState::InProgress;
+            self.polls.reads_in_progress += 1;
             cx.effects.push(PopEffect::Scan(Arc::new(read)));
         }
     }
 
     /// A poll whose attempt has got messages before gets those, and has the read to itself.
-    fn plan_repetition(&mut self, read: &mut ReadMessages) -> bool {
-        let Some(subscription) = self.polls.get_mut(&read.pair) else { return false };
-        for Waiting { poll, may_repeat, .. } in subscription.waiting.iter_mut().filter(|waiting| waiting.may_repeat) {
+    fn plan_resent_poll(&mut self, read: &mut ReadMessages) -> bool {
+        let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return false };
+        for WaitingPoll { poll, may_be_resent, .. } in subscription.waiting.iter_mut().filter(|waiting| waiting.may_be_resent) {
             if poll.recipient().is_some_and(|connection| self.congested.contains_key(&connection)) {
                 continue;
             }
-            for (id, checkpoint) in poll.attempt.iter().flat_map(|attempt| self.leases.of_attempt(attempt)) {
-                let queue = &checkpoint.stamp.queue;
-                let is_retry = queue.pair.topic != read.pair.topic;
-                if popped(&queue.pair) != read.pair || !poll.reads(queue.id, is_retry) {
+            for (id, checkpoint) in poll.attempt_id.iter().flat_map(|attempt_id| self.leases.find_by_attempt_id(attempt_id)) {
+                let queue = &checkpoint.key.queue;
+                let is_retry = queue.topic_group.topic != read.topic_group.topic;
+                if subscribed_topic_group(&queue.topic_group) != read.topic_group || !poll.reads_queue(queue.id, is_retry) {
                     continue;
                 }
-                let known = read.supplies.iter().position(|supply| supply.queue == *queue);
-                let index = known.unwrap_or_else(|| {
+                let existing_index = read.backlogs.iter().position(|backlog| backlog.queue == *queue);
+                let index = existing_index.unwrap_or_else(|| {
                     let next = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();
-                    read.supplies.push(Supply::new(queue.clone(), is_retry, next..next));
-                    read.supplies.len() - 1
+                    read.backlogs.push(QueueBacklog::new(queue.clone(), is_retry, next..next));
+                    read.backlogs.len() - 1
                 });
-                read.supplies[index].again.extend(checkpoint.leases.iter().map(|lease| (id, *lease)));
-                read.supplies[index].again.sort_by_key(|(_, lease)| lease.offset);
+                read.backlogs[index].redeliveries.extend(checkpoint.leases.iter().map(|lease| (id, *lease)));
+                read.backlogs[index].redeliveries.sort_by_key(|(_, lease)| lease.offset);
             }
-            *may_repeat = !read.supplies.is_empty();
-            if *may_repeat {
-                let stops = (0..read.supplies.len()).collect();
-                read.routes.push(Route { poll: Arc::clone(poll), stops, is_repetition: true });
+            *may_be_resent = !read.backlogs.is_empty();
+            if *may_be_resent {
+                let backlog_indexes = (0..read.backlogs.len()).collect();
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_resent: true });
                 return true;
             }
         }
@@ -117,54 +117,54 @@ impl Tenure {
 
     /// The queues that have something for the group: those of the topic by their ids, then those of its retry topics.
     /// Queues in which the group's first offset has to be read from disk are added to `new_queues` instead.
-    fn supplies(
+    fn backlogs(
         &mut self,
-        pair: &TopicGroup,
+        topic_group: &TopicGroup,
         topic: &TopicConfig,
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
-    ) -> Vec<Supply> {
-        let Some([v1, v2]) = self.polls.get(pair).map(|known| known.retry_topics.clone()) else { return Vec::new() };
+    ) -> Vec<QueueBacklog> {
+        let Some([v1, v2]) = self.polls.get(topic_group).map(|existing| existing.retry_topics.clone()) else { return Vec::new() };
         let options = &cx.turn.config.pop;
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
-        let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&pair.topic));
-        let mut supplies: Vec<Supply> = Vec::new();
-        for name in [Arc::clone(&pair.topic)].into_iter().chain(retries) {
+        let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
+        let mut backlogs: Vec<QueueBacklog> = Vec::new();
+        for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
             // A crash may leave a retry topic in the log and not in the table.
-            let unlisted = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
-            let queues = cx.catalogue.topics.get(&name).map_or(unlisted, |(_, config)| config.read_queue_nums);
+            let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
+            let queues = cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
             let mut queue =
-                GroupQueue { pair: TopicGroup { topic: name, group: Arc::clone(&pair.group) }, id: QueueId(0) };
+                GroupQueue { topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) }, id: QueueId(0) };
             for id in 0..queues {
                 queue.id = QueueId(id);
-                supplies.extend(self.supply(pair, &queue, new_queues, cx));
+                backlogs.extend(self.backlog(topic_group, &queue, new_queues, cx));
             }
             // Messages in flight come again although their queue was removed meanwhile.
-            let removed = self.leases.cursors_of(&queue.pair).filter(|(other, _)| other.id.0 >= queues);
-            supplies.extend(removed.filter_map(|(other, cursor)| self.supply_until(pair, other, cursor.next)));
+            let removed = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queues);
+            backlogs.extend(removed.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
         }
-        for supply in &mut supplies {
-            supply.retry_filter = retry::filter(cx.catalogue, cx.offsets, &supply.queue.pair);
+        for backlog in &mut backlogs {
+            backlog.retry_filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &backlog.queue.topic_group);
         }
-        supplies
+        backlogs
     }
 
-    fn supply(
+    fn backlog(
         &mut self,
-        pair: &TopicGroup,
+        topic_group: &TopicGroup,
         queue: &GroupQueue,
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
-    ) -> Option<Supply> {
-        let is_retry = queue.pair.topic != pair.topic;
-        let range = cx.turn.view.queue_range(&queue.pair.topic, queue.id);
-        if is_retry && (range.max.0 == 0 || cx.catalogue.is_closed(cx.turn, &queue.pair.topic)) {
+    ) -> Option<QueueBacklog> {
+        let is_retry = queue.topic_group.topic != topic_group.topic;
+        let range = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id);
+        if is_retry && (range.max.0 == 0 || cx.catalogue.is_being_deleted(cx.turn, &queue.topic_group.topic)) {
             return None;
         }
-        let pop = self.polls.of(pair).find(|poll| poll.kind == Kind::Pop && poll.reads(queue.id, is_retry));
+        let pop = self.polls.iter_for(topic_group).find(|poll| poll.kind == PollKind::Pop && poll.reads_queue(queue.id, is_retry));
         let from_oldest = pop.map(|poll| poll.from_oldest);
         if let Some(from_oldest) = from_oldest {
-            self.place_cursor(queue, range, from_oldest, cx);
+            self.ensure_cursor(queue, range, from_oldest, cx);
         }
         let Some(cursor) = self.leases.cursor(queue) else {
             if from_oldest.is_some() {
@@ -172,75 +172,75 @@ impl Tenure {
                 return None;
             }
             // Who only looks does not decide where the group begins.
-            let from = cx.offsets.committed(&queue.pair, queue.id).unwrap_or_default().max(range.min);
-            return (from < range.max).then(|| Supply::new(queue.clone(), is_retry, from..range.max));
+            let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);
+            return (from < range.max).then(|| QueueBacklog::new(queue.clone(), is_retry, from..range.max));
         };
         let end = if is_saturated(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
-        self.supply_until(pair, queue, end)
+        self.backlog_until(topic_group, queue, end)
     }
 
     /// The messages in flight that are due again, and the new ones before `end`.
-    fn supply_until(&self, pair: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<Supply> {
-        let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.pair.topic != pair.topic);
+    fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
+        let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
         let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
         // An acknowledged message comes again only with the earlier one that it waits for, and then no new one follows.
         let mut has_deferred_ack = false;
-        let again: Vec<_> = visible
+        let redeliveries: Vec<_> = visible
             .filter(|(_, checkpoint, _)| !(checkpoint.is_ack_deferred && cursor.is_blocked()))
             .inspect(|(_, checkpoint, _)| has_deferred_ack |= checkpoint.is_ack_deferred)
             .map(|(id, _, lease)| (id, lease))
             .collect();
         let end = if has_deferred_ack { cursor.next } else { end };
-        (cursor.next < end || !again.is_empty()).then(|| Supply {
-            again,
+        (cursor.next < end || !redeliveries.is_empty()).then(|| QueueBacklog {
+            redeliveries,
             is_blocked: cursor.is_blocked(),
-            ..Supply::new(queue.clone(), is_retry, cursor.next..end)
+            ..QueueBacklog::new(queue.clone(), is_retry, cursor.next..end)
         })
     }
 
     /// Gives routes to as many polls as there are messages for, and answers those whose time is over and for which there is nothing.
-    fn plan_routes(&mut self, read: &mut ReadMessages, priority_percent: usize, cx: &mut Context<'_>) {
-        let Some(subscription) = self.polls.get_mut(&read.pair) else { return };
-        let shared = read.supplies.len();
-        let mut left: usize = read.supplies.iter().map(Supply::len).sum();
-        let mut over = Vec::new();
-        for Waiting { poll, passed, was_congested, .. } in &mut subscription.waiting {
-            let is_overdue = poll.until <= cx.turn.time.steady;
-            let has_room = left > 0 && read.routes.len() < ROUTES_MAX;
-            if !has_room && !is_overdue {
+    fn plan_polls(&mut self, read: &mut ReadMessages, priority_percent: usize, cx: &mut Context<'_>) {
+        let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return };
+        let shared_backlogs = read.backlogs.len();
+        let mut unassigned: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
+        let mut timed_out = Vec::new();
+        for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut subscription.waiting {
+            let is_overdue = poll.deadline <= cx.turn.time.steady;
+            let has_capacity = unassigned > 0 && read.plans.len() < POLLS_PER_READ_MAX;
+            if !has_capacity && !is_overdue {
                 continue;
             }
-            if *was_congested && cx.turn.time.steady.since(poll.until) > CONGESTED_OVERTIME_MILLIS {
-                over.push(poll.to);
+            if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERTIME_MILLIS {
+                timed_out.push(poll.to);
                 continue;
             }
-            let mut stops: Vec<usize> = (0..shared).filter(|stop| read.supplies[*stop].serves(poll)).collect();
-            if let Some(passed_over) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
+            let mut backlog_indexes: Vec<usize> = (0..shared_backlogs).filter(|backlog_index| read.backlogs[*backlog_index].can_serve(poll)).collect();
+            if let Some(skipped_groups) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
                 // Like a pull, it waits for room as long as there are messages for it.
-                passed_over.insert(read.pair.clone());
+                skipped_groups.insert(read.topic_group.clone());
                 *was_congested = true;
-                over.extend((is_overdue && stops.is_empty()).then_some(poll.to));
+                timed_out.extend((is_overdue && backlog_indexes.is_empty()).then_some(poll.to));
                 continue;
             }
-            if poll.kind != Kind::Pop {
+            if poll.kind != PollKind::Pop {
                 // It leaves the messages to the others, so it reads supplies of its own.
-                let own: Vec<_> = stops.iter().filter_map(|stop| read.supplies[*stop].behind(passed)).collect();
-                stops = (read.supplies.len()..).take(own.len()).collect();
-                read.supplies.extend(own);
+                let own_backlogs: Vec<_> = backlog_indexes.iter().filter_map(|backlog_index| read.backlogs[*backlog_index].remaining_after(scanned_to)).collect();
+                backlog_indexes = (read.backlogs.len()..).take(own_backlogs.len()).collect();
+                read.backlogs.extend(own_backlogs);
             }
-            if stops.is_empty() {
-                over.extend(is_overdue.then_some(poll.to));
-            } else if has_room {
-                subscription.served = subscription.served.wrapping_add(1);
-                let order = Order::of(subscription.served, poll, priority_percent, &cx.turn.config.pop);
-                order.arrange(&mut stops, &read.supplies);
-                left = left.saturating_sub(poll.messages_max);
-                read.routes.push(Route { poll: Arc::clone(poll), stops, is_repetition: false });
+            if backlog_indexes.is_empty() {
+                timed_out.extend(is_overdue.then_some(poll.to));
+            } else if has_capacity {
+                subscription.pops_served = subscription.pops_served.wrapping_add(1);
+                let order = QueueOrder::new(subscription.pops_served, poll, priority_percent, &cx.turn.config.pop);
+                order.arrange(&mut backlog_indexes, &read.backlogs);
+                unassigned = unassigned.saturating_sub(poll.messages_max);
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_resent: false });
             }
         }
-        if !over.is_empty() {
-            let polls = self.polls.take(&read.pair, &|poll| over.contains(&poll.to));
-            cx.effects.extend(polls.iter().map(|poll| nothing(poll, cx.turn)));
+        if !timed_out.is_empty() {
+            let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.to));
+            cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.turn)));
         }
     }
 }
@@ -254,37 +254,37 @@ fn priority_percent(topic: &TopicConfig, group: &SubscriptionGroupConfig) -> usi
 }
 
 /// The order in which one pop reads its queues. Where Java draws lots, pops take turns.
-struct Order {
+struct QueueOrder {
     /// So many queues are put last.
     rotation: usize,
-    descends: bool,
+    is_descending: bool,
     retries_first: bool,
 }
 
-impl Order {
-    fn of(turn: usize, poll: &Poll, priority_percent: usize, options: &config::Pop) -> Order {
-        let percent = turn % 100 * PERCENT_STEP % 100;
+impl QueueOrder {
+    fn new(pop_count: usize, poll: &Poll, priority_percent: usize, options: &config::Pop) -> QueueOrder {
+        let percent = pop_count % 100 * PERCENT_STEP % 100;
         if !poll.is_ordered && percent < priority_percent {
             let retries_first = percent < options.priority_retries_first_percent;
-            return Order { rotation: 0, descends: options.priority_ascends, retries_first };
+            return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
         // Each hundred is shifted by one, or the pops that retries take would always be the turns of the same queues.
-        let rotation = turn.wrapping_add(turn / 100);
+        let rotation = pop_count.wrapping_add(pop_count / 100);
         // Retries are older than what is new in the topic.
-        Order { rotation, descends: false, retries_first: poll.is_ordered || percent < options.retries_first_percent }
+        QueueOrder { rotation, is_descending: false, retries_first: poll.is_ordered || percent < options.retries_first_percent }
     }
 
-    fn arrange(&self, stops: &mut [usize], supplies: &[Supply]) {
-        let of_topic = stops.partition_point(|stop| !supplies[*stop].is_retry);
-        let (topic, retries) = stops.split_at_mut(of_topic);
+    fn arrange(&self, backlog_indexes: &mut [usize], backlogs: &[QueueBacklog]) {
+        let topic_queue_count = backlog_indexes.partition_point(|backlog_index| !backlogs[*backlog_index].is_retry);
+        let (topic, retries) = backlog_indexes.split_at_mut(topic_queue_count);
         for part in [topic, retries].into_iter().filter(|part| !part.is_empty()) {
             part.rotate_left(self.rotation % part.len());
-            if self.descends {
+            if self.is_descending {
                 part.reverse();
             }
         }
         if self.retries_first {
-            stops.rotate_left(of_topic);
+            backlog_indexes.rotate_left(topic_queue_count);
         }
     }
 }

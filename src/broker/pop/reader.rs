@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cursors::offset_by_age;
+use super::cursors::initial_offset_by_age;
 use super::long_poll::Poll;
-use super::{Found, Scanned};
+use super::{ScanOutput, PopScanResult};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::filter::budget::FilterBudget;
@@ -20,35 +20,35 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::remoting::ConnectionId;
-use crate::store::{self, Patience, ReadError, ReadRequest, RunLimit, View};
+use crate::store::{self, ReadMode, ReadError, ReadRequest, ScanLimit, View};
 
 /// An answer takes no more messages once it has so many bytes.
-const ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// A read ends when it has read so many bytes, wanted or not.
-const READ_BYTES: usize = 2 << 20;
+const READ_BYTES_MAX: usize = 2 << 20;
 
 /// Or when it has passed so many messages.
-const PASSED_MAX: i64 = 16_384;
+const SCANNED_MESSAGES_MAX: i64 = 16_384;
 
 /// What one queue has for a group.
 #[derive(Clone, Debug)]
-pub(super) struct Supply {
+pub(super) struct QueueBacklog {
     pub queue: GroupQueue,
     pub is_retry: bool,
     /// Messages in flight that are given out again, before any others.
-    pub again: Vec<(CheckpointId, Lease)>,
+    pub redeliveries: Vec<(CheckpointId, Lease)>,
     /// Those that the group has not seen.
-    pub fresh: Range<QueueOffset>,
+    pub unread: Range<QueueOffset>,
     /// Not for ordered pops.
     pub is_blocked: bool,
     /// Set for a retry topic of the group.
     pub retry_filter: Option<Arc<RetryFilter>>,
 }
 
-impl Supply {
-    pub fn new(queue: GroupQueue, is_retry: bool, fresh: Range<QueueOffset>) -> Supply {
-        Supply { queue, is_retry, again: Vec::new(), fresh, is_blocked: false, retry_filter: None }
+impl QueueBacklog {
+    pub fn new(queue: GroupQueue, is_retry: bool, unread: Range<QueueOffset>) -> QueueBacklog {
+        QueueBacklog { queue, is_retry, redeliveries: Vec::new(), unread, is_blocked: false, retry_filter: None }
     }
 
     fn accepts(&self, record: &RecordView<'_>) -> bool {
@@ -56,71 +56,71 @@ impl Supply {
     }
 
     pub fn len(&self) -> usize {
-        self.again.len() + usize::try_from(self.fresh.end - self.fresh.start).unwrap_or(0)
+        self.redeliveries.len() + usize::try_from(self.unread.end - self.unread.start).unwrap_or(0)
     }
 
-    pub fn serves(&self, poll: &Poll) -> bool {
-        self.len() > 0 && poll.reads(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
+    pub fn can_serve(&self, poll: &Poll) -> bool {
+        self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
 
     /// What is left of it behind what a poll has passed.
-    pub fn behind(&self, passed: &BTreeMap<GroupQueue, QueueOffset>) -> Option<Supply> {
-        let start = self.fresh.start.max(passed.get(&self.queue).copied().unwrap_or_default());
-        Some(Supply { fresh: start..self.fresh.end, ..self.clone() }).filter(|supply| supply.len() > 0)
+    pub fn remaining_after(&self, scanned_to: &BTreeMap<GroupQueue, QueueOffset>) -> Option<QueueBacklog> {
+        let start = self.unread.start.max(scanned_to.get(&self.queue).copied().unwrap_or_default());
+        Some(QueueBacklog { unread: start..self.unread.end, ..self.clone() }).filter(|backlog| backlog.len() > 0)
     }
 }
 
 /// The supplies that a poll takes from.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
-    pub stops: Vec<usize>,
+    pub backlog_indexes: Vec<usize>,
     /// It gets what its attempt has got before.
-    pub is_repetition: bool,
+    pub is_resent: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Message {
+pub(super) struct PoppedMessage {
     pub lease: Lease,
     /// The checkpoint that had it when the read began.
-    pub before: Option<CheckpointId>,
+    pub previous_checkpoint: Option<CheckpointId>,
     pub record: Bytes,
 }
 
 /// What a poll has taken of one queue.
 #[derive(Debug)]
-pub(super) struct Portion {
+pub(super) struct QueueBatch {
     pub queue: GroupQueue,
-    pub messages: Vec<Message>,
+    pub messages: Vec<PoppedMessage>,
     /// Fresh messages that it has taken or passed over.
-    pub covered: Range<QueueOffset>,
+    pub scanned: Range<QueueOffset>,
     /// Messages in flight that the store has no more, or that a reset has discarded.
     pub lost: Vec<QueueOffset>,
 }
 
 /// What a poll has taken.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct PollBatch {
     pub poll: Arc<Poll>,
-    pub is_repetition: bool,
-    pub portions: Vec<Portion>,
+    pub is_resent: bool,
+    pub queue_batches: Vec<QueueBatch>,
     /// Messages that it has left.
-    pub rest: usize,
+    pub remaining_messages: usize,
 }
 
 /// What a read has brought.
 #[derive(Debug)]
-pub(super) struct Harvest {
-    pub pair: TopicGroup,
+pub(super) struct ReadResult {
+    pub topic_group: TopicGroup,
     /// Where the group begins in its new queues.
-    pub starts: Vec<(GroupQueue, QueueOffset)>,
-    pub batches: Result<Vec<Batch>, String>,
+    pub initial_offsets: Vec<(GroupQueue, QueueOffset)>,
+    pub batches: Result<Vec<PollBatch>, String>,
 }
 
-impl Harvest {
+impl ReadResult {
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         let batches = self.batches.iter().flatten().filter(|batch| batch.poll.recipient() == Some(connection));
-        let messages = batches.flat_map(|batch| &batch.portions).flat_map(|portion| &portion.messages);
+        let messages = batches.flat_map(|batch| &batch.queue_batches).flat_map(|queue_batch| &queue_batch.messages);
         messages.map(|message| message.record.len()).sum()
     }
 }
@@ -134,171 +134,171 @@ pub(super) struct NewQueue {
 
 #[derive(Debug)]
 pub(super) struct ReadMessages {
-    pub tenure: u64,
-    pub pair: TopicGroup,
+    pub service_id: u64,
+    pub topic_group: TopicGroup,
     pub new_queues: Vec<NewQueue>,
-    pub supplies: Vec<Supply>,
-    pub routes: Vec<Route>,
+    pub backlogs: Vec<QueueBacklog>,
+    pub plans: Vec<PollPlan>,
 }
 
 impl ReadMessages {
-    pub fn new(tenure: u64, pair: TopicGroup) -> ReadMessages {
-        ReadMessages { tenure, pair, new_queues: Vec::new(), supplies: Vec::new(), routes: Vec::new() }
+    pub fn new(service_id: u64, topic_group: TopicGroup) -> ReadMessages {
+        ReadMessages { service_id, topic_group, new_queues: Vec::new(), backlogs: Vec::new(), plans: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.new_queues.is_empty() && self.routes.is_empty()
+        self.new_queues.is_empty() && self.plans.is_empty()
     }
 
-    fn event(&self, starts: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<Batch>, String>) -> Event {
-        Event::Pop(Scanned {
-            tenure: self.tenure,
-            found: Found::Messages(Harvest { pair: self.pair.clone(), starts, batches }),
+    fn event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
+        Event::Pop(PopScanResult {
+            service_id: self.service_id,
+            output: ScanOutput::Messages(ReadResult { topic_group: self.topic_group.clone(), initial_offsets, batches }),
         })
     }
 }
 
 impl Scan for ReadMessages {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        let mut starts = Vec::new();
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        let mut initial_offsets = Vec::new();
         for NewQueue { queue, range } in &self.new_queues {
-            starts.push((queue.clone(), offset_by_age(view, queue, *range, patience)?));
+            initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
-        let budget = FilterBudget::new(patience);
-        let mut reader = Reader { view, patience, budget, bytes: 0, passed: 0, room: 0, answer_bytes: 0 };
-        let mut supplies = self.supplies.clone();
-        let mut batches = Vec::with_capacity(self.routes.len());
-        for Route { poll, stops, is_repetition } in &self.routes {
-            (reader.room, reader.answer_bytes) = (poll.messages_max, 0);
-            if !reader.goes_on() {
+        let budget = FilterBudget::new(read_mode);
+        let mut reader = Reader { view, read_mode, budget, bytes: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
+        let mut backlogs = self.backlogs.clone();
+        let mut batches = Vec::with_capacity(self.plans.len());
+        for PollPlan { poll, backlog_indexes, is_resent } in &self.plans {
+            (reader.messages_left, reader.response_bytes) = (poll.messages_max, 0);
+            if !reader.can_continue() {
                 break;
             }
             let mut batch =
-                Batch { poll: Arc::clone(poll), is_repetition: *is_repetition, portions: Vec::new(), rest: 0 };
-            for stop in stops {
-                let supply = &mut supplies[*stop];
-                if reader.goes_on() && supply.serves(poll) {
-                    batch.portions.push(reader.take(supply, poll)?);
+                PollBatch { poll: Arc::clone(poll), is_resent: *is_resent, queue_batches: Vec::new(), remaining_messages: 0 };
+            for backlog_index in backlog_indexes {
+                let backlog = &mut backlogs[*backlog_index];
+                if reader.can_continue() && backlog.can_serve(poll) {
+                    batch.queue_batches.push(reader.take(backlog, poll)?);
                 }
-                batch.rest += supply.len();
+                batch.remaining_messages += backlog.len();
             }
             batches.push(batch);
         }
-        Ok(self.event(starts, Ok(batches)))
+        Ok(self.event(initial_offsets, Ok(batches)))
     }
 
     fn is_filtering(&self) -> bool {
-        self.routes.iter().any(|route| route.poll.filter.is_some())
+        self.plans.iter().any(|plan| plan.poll.filter.is_some())
     }
 
-    fn failed(&self, reason: String) -> Event {
+    fn failure_event(&self, reason: String) -> Event {
         self.event(Vec::new(), Err(reason))
     }
 
     fn recipients(&self) -> Vec<ConnectionId> {
-        let mut all: Vec<_> = self.routes.iter().filter_map(|route| route.poll.recipient()).collect();
+        let mut all: Vec<_> = self.plans.iter().filter_map(|plan| plan.poll.recipient()).collect();
         all.sort_unstable();
         all.dedup();
         all
     }
 
     /// The read is shared by a group, so it must not wait for one of its members.
-    fn postponed(&self, congested: Vec<ConnectionId>) -> Option<Event> {
-        Some(Event::Pop(Scanned { tenure: self.tenure, found: Found::Congested(self.pair.clone(), congested) }))
+    fn postponed_event(&self, congested: Vec<ConnectionId>) -> Option<Event> {
+        Some(Event::Pop(PopScanResult { service_id: self.service_id, output: ScanOutput::Congested(self.topic_group.clone(), congested) }))
     }
 }
 
 struct Reader<'a> {
     view: &'a View,
-    patience: Patience,
+    read_mode: ReadMode,
     budget: FilterBudget,
     bytes: usize,
-    passed: i64,
+    scanned_messages: i64,
     /// Messages that the present poll may still take.
-    room: usize,
-    answer_bytes: usize,
+    messages_left: usize,
+    response_bytes: usize,
 }
 
 impl Reader<'_> {
-    fn goes_on(&self) -> bool {
-        self.room > 0
-            && self.answer_bytes < ANSWER_BYTES
-            && self.bytes < READ_BYTES
-            && self.passed < PASSED_MAX
+    fn can_continue(&self) -> bool {
+        self.messages_left > 0
+            && self.response_bytes < RESPONSE_BYTES_MAX
+            && self.bytes < READ_BYTES_MAX
+            && self.scanned_messages < SCANNED_MESSAGES_MAX
             && !self.budget.is_spent()
     }
 
-    fn take(&mut self, supply: &mut Supply, poll: &Poll) -> Result<Portion, ReadError> {
-        let (start, mut lost) = (supply.fresh.start, Vec::new());
-        let mut messages = Vec::with_capacity(self.room.min(supply.len()));
-        while self.goes_on() && !supply.again.is_empty() {
-            let (id, lease) = supply.again.remove(0);
+    fn take(&mut self, backlog: &mut QueueBacklog, poll: &Poll) -> Result<QueueBatch, ReadError> {
+        let (start, mut lost) = (backlog.unread.start, Vec::new());
+        let mut messages = Vec::with_capacity(self.messages_left.min(backlog.len()));
+        while self.can_continue() && !backlog.redeliveries.is_empty() {
+            let (id, lease) = backlog.redeliveries.remove(0);
             let is_wanted = |record: &Bytes| {
-                supply.retry_filter.is_none()
-                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|stored| supply.accepts(&stored))
+                backlog.retry_filter.is_none()
+                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|stored| backlog.accepts(&stored))
             };
-            match read_leased(self.view, &supply.queue, &lease, self.patience)?.filter(is_wanted) {
+            match read_leased(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
                 Some(record) => {
                     self.bytes += record.len();
-                    self.keep(Message { lease, before: Some(id), record }, &mut messages);
+                    self.add_message(PoppedMessage { lease, previous_checkpoint: Some(id), record }, &mut messages);
                 }
                 None => lost.push(lease.offset),
             }
         }
-        while self.goes_on() && !supply.fresh.is_empty() {
-            let next = self.take_fresh(supply, poll, &mut messages)?;
-            if next <= supply.fresh.start {
+        while self.can_continue() && !backlog.unread.is_empty() {
+            let next = self.take_unread(backlog, poll, &mut messages)?;
+            if next <= backlog.unread.start {
                 break;
             }
-            self.passed += next - supply.fresh.start;
-            supply.fresh.start = next;
+            self.scanned_messages += next - backlog.unread.start;
+            backlog.unread.start = next;
         }
-        supply.is_blocked |= poll.is_ordered && !messages.is_empty();
-        Ok(Portion { queue: supply.queue.clone(), messages, covered: start..supply.fresh.start, lost })
+        backlog.is_blocked |= poll.is_ordered && !messages.is_empty();
+        Ok(QueueBatch { queue: backlog.queue.clone(), messages, scanned: start..backlog.unread.start, lost })
     }
 
     /// Returns where to go on.
-    fn take_fresh(
+    fn take_unread(
         &mut self,
-        supply: &Supply,
+        backlog: &QueueBacklog,
         poll: &Poll,
-        messages: &mut Vec<Message>,
+        messages: &mut Vec<PoppedMessage>,
     ) -> Result<QueueOffset, ReadError> {
         let by_tags = |code| poll.tags.matches(code);
         let request = ReadRequest {
-            topic: &supply.queue.pair.topic,
-            queue: supply.queue.id,
-            from: supply.fresh.start,
-            max_messages: self.room,
-            max_bytes: ANSWER_BYTES - self.answer_bytes,
+            topic: &backlog.queue.topic_group.topic,
+            queue: backlog.queue.id,
+            from: backlog.unread.start,
+            max_messages: self.messages_left,
+            max_bytes: RESPONSE_BYTES_MAX - self.response_bytes,
             filter: if poll.tags == TagFilter::All { None } else { Some(&by_tags) },
         };
-        let read = self.view.read(&request, self.patience)?;
+        let read = self.view.read(&request, self.read_mode)?;
         self.bytes += read.bytes;
         for record in read.messages {
             let Ok(stored) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
-            if !supply.accepts(&stored) {
+            if !backlog.accepts(&stored) {
                 continue;
             }
             // After a reset a message may be both in flight and fresh.
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
-            let behind = stored.queue_offset + 1;
+            let next_offset = stored.queue_offset + 1;
             if !is_taken && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.matches(filter, &stored))? {
-                let lease = Lease { offset: stored.queue_offset, physical: stored.physical_offset, ..Lease::default() };
-                self.keep(Message { lease, before: None, record }, messages);
+                let lease = Lease { offset: stored.queue_offset, physical_offset: stored.physical_offset, ..Lease::default() };
+                self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
             }
             if self.budget.is_spent() {
-                return Ok(behind.max(request.from + 1).min(read.next));
+                return Ok(next_offset.max(request.from + 1).min(read.next));
             }
         }
         Ok(read.next)
     }
 
-    fn keep(&mut self, message: Message, messages: &mut Vec<Message>) {
-        self.room -= 1;
-        self.answer_bytes += message.record.len();
-        let place = messages.partition_point(|other| other.lease.offset < message.lease.offset);
-        messages.insert(place, message);
+    fn add_message(&mut self, message: PoppedMessage, messages: &mut Vec<PoppedMessage>) {
+        self.messages_left -= 1;
+        self.response_bytes += message.record.len();
+        let index = messages.partition_point(|other| other.lease.offset < message.lease.offset);
+        messages.insert(index, message);
     }
 }
 
@@ -307,13 +307,13 @@ pub(super) fn read_leased(
     view: &View,
     queue: &GroupQueue,
     lease: &Lease,
-    patience: Patience,
+    read_mode: ReadMode,
 ) -> Result<Option<Bytes>, ReadError> {
     let read = |topic, id, offset| {
-        let run = view.read_run(topic, id, offset, RunLimit { messages: 1, bytes: 1 }, patience)?;
+        let run = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
         Ok(run.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
-    match (read(&queue.pair.topic, queue.id, lease.offset)?, lease.copy) {
+    match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
         // Written, and not dispatched yet.
         (None, Some(copy)) if copy >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)

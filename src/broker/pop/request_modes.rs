@@ -1,6 +1,6 @@
 //! Which groups pop which topics instead of pulling them (Java: `MessageRequestModeManager`, `messageRequestMode.json`).
 
-use crate::broker::engine::change_counter::Changes;
+use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::assignment::{MessageRequestModeTable, SetMessageRequestMode};
 use crate::protocol::json;
 
@@ -11,7 +11,7 @@ pub const MODES_MAX: usize = 100_000;
 #[derive(Debug, Default)]
 pub struct RequestModes {
     table: MessageRequestModeTable,
-    changes: Changes,
+    changes: ChangeCounter,
 }
 
 impl RequestModes {
@@ -21,7 +21,7 @@ impl RequestModes {
     /// When it is not such JSON.
     pub fn load(content: Option<&[u8]>) -> Result<RequestModes, json::JsonError> {
         let table = content.map(json::from_java).transpose()?.unwrap_or_default();
-        Ok(RequestModes { table, changes: Changes::default() })
+        Ok(RequestModes { table, changes: ChangeCounter::default() })
     }
 
     /// All of them.
@@ -38,8 +38,8 @@ impl RequestModes {
 
     /// Sets one; `false` when there is no room for it.
     pub fn set(&mut self, mode: SetMessageRequestMode) -> bool {
-        let known: usize = self.table.message_request_mode_map.values().map(|groups| groups.len()).sum();
-        if known >= MODES_MAX && self.get(&mode.topic, &mode.consumer_group).is_none() {
+        let mode_count: usize = self.table.message_request_mode_map.values().map(|groups| groups.len()).sum();
+        if mode_count >= MODES_MAX && self.get(&mode.topic, &mode.consumer_group).is_none() {
             return false;
         }
         self.table
@@ -47,7 +47,7 @@ impl RequestModes {
             .entry(mode.topic.clone())
             .or_default()
             .insert(mode.consumer_group.clone(), mode);
-        self.changes.mark();
+        self.changes.record_change();
         true
     }
 
@@ -55,19 +55,19 @@ impl RequestModes {
     pub fn adopt(&mut self, master: MessageRequestModeTable) {
         if !master.message_request_mode_map.is_empty() && master != self.table {
             self.table = master;
-            self.changes.mark();
+            self.changes.record_change();
         }
     }
 
-    /// Whether something changed since the last [`RequestModes::persisting`].
+    /// Whether something changed since the last [`RequestModes::begin_save`].
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
     }
 
     /// The file's content, which is about to be written.
-    pub fn persisting(&mut self) -> Vec<u8> {
-        self.changes.saving();
+    pub fn begin_save(&mut self) -> Vec<u8> {
+        self.changes.begin_save();
         json::to_java(&self.table)
     }
 }

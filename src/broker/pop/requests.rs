@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{Kind, Poll};
-use super::revive_log_reader::OWN_QUEUE;
-use super::service::Tenure;
+use super::long_poll::{PollKind, Poll};
+use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::service::PopService;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::error::Error;
@@ -32,53 +32,53 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 const CONNECTION_POLLS_MAX: usize = 15_000;
 
 /// A pop that comes so long after its time is over gets nothing: its client has probably given up (Java: `isTimeoutTooMuch`).
-const LATE_MILLIS: i64 = 500;
+const LATE_TOLERANCE_MILLIS: i64 = 500;
 
 /// The log warns of such polls at most once in this time.
-const LATE_WARNING_MILLIS: i64 = 60_000;
+const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
 /// Bytes of an `attemptId`, which clients make of a UUID.
 const ATTEMPT_BYTES_MAX: usize = 128;
 
-/// While a broker has so many checkpoints, a group with more than [`MODEST_HIDDEN`] messages of a topic hidden is refused; at twice as many all are.
+/// While a broker has so many checkpoints, a group with more than [`INVISIBLE_ALLOWANCE`] messages of a topic hidden is refused; at twice as many all are.
 const CHECKPOINTS_MAX: usize = 1_000_000;
-const MODEST_HIDDEN: usize = 1_024;
+const INVISIBLE_ALLOWANCE: usize = 1_024;
 
-impl Tenure {
-    pub fn request(
+impl PopService {
+    pub fn handle_request(
         &mut self,
         to: RequestId,
         client: &Client,
         command: &Command,
         cx: &mut Context<'_>,
     ) -> Result<(), Error> {
-        let answer = match command.code {
+        let response = match command.code {
             request::ACK_MESSAGE => self.ack(command, cx)?,
             request::BATCH_ACK_MESSAGE => self.batch_ack(command, cx)?,
             request::CHANGE_MESSAGE_INVISIBLETIME => self.change_invisible_time(command, cx)?,
             request::POLLING_INFO => self.polling_info(command, cx)?,
             _ => return self.poll(to, client, command, cx),
         };
-        self.journal.answers.push((to, answer));
+        self.journal.responses.push((to, response));
         Ok(())
     }
 
     fn poll(&mut self, to: RequestId, client: &Client, command: &Command, cx: &mut Context<'_>) -> Result<(), Error> {
-        let (kind, header) = as_pop(command)?;
-        let (pair, topic, _) = check_readable(header.topic, header.consumer_group, cx)?;
-        self.check_limits(&header, &pair)?;
+        let (kind, header) = decode_as_pop(command)?;
+        let (topic_group, topic, _) = check_readable(header.topic, header.consumer_group, cx)?;
+        self.check_limits(&header, &topic_group)?;
         if header.queue_id.0 >= topic.read_queue_nums {
             let (queues, topic, client) = (topic.read_queue_nums, header.topic.to_owned(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
         }
-        let (tags, filter) = wanted(&header, cx)?;
+        let (tags, filter) = parse_filters(&header, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
         let age = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
-        let left = header.poll_time.saturating_sub(age);
+        let remaining_millis = header.poll_time.saturating_sub(age);
         let options = &cx.turn.config.pop;
         let is_full = self.polls.len() >= options.polls_in_all
-            || self.polls.of_connection(client.connection) >= CONNECTION_POLLS_MAX
-            || self.polls.of(&pair).filter(|other| other.queue == queue).count() >= options.polls_per_queue;
+            || self.polls.count_for_connection(client.connection) >= CONNECTION_POLLS_MAX
+            || self.polls.iter_for(&topic_group).filter(|other| other.queue == queue).count() >= options.polls_per_queue;
         let poll = Poll {
             to,
             connection: client.connection,
@@ -88,48 +88,48 @@ impl Tenure {
             invisible_time: header.invisible_time.max(0),
             is_ordered: header.order,
             from_oldest: header.init_mode == init_mode::MIN,
-            attempt: header.attempt_id.filter(|attempt| !attempt.is_empty()).map(Arc::from),
+            attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             filter,
-            until: cx.turn.time.steady.plus(if is_full { 0 } else { left.clamp(0, HOLD_MILLIS_MAX) }),
-            late_millis: (left < -LATE_MILLIS).then(|| left.saturating_neg()),
-            is_one_too_many: is_full && left > 0,
+            deadline: cx.turn.time.steady.plus(if is_full { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
+            late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
+            is_over_limit: is_full && remaining_millis > 0,
         };
         if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_late_warning) {
             // Java's client does not show the remark of the response.
-            self.next_late_warning = cx.turn.time.steady.plus(LATE_WARNING_MILLIS);
-            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, of = %pair, late_millis,
+            self.next_late_warning = cx.turn.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
+            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, of = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");
         }
-        if self.is_stopping || kind == Kind::Pop && poll.late_millis.is_some() {
-            cx.effects.push(nothing(&poll, cx.turn));
+        if self.is_stopping || kind == PollKind::Pop && poll.late_millis.is_some() {
+            cx.effects.push(empty_response(&poll, cx.turn));
             return Ok(());
         }
-        if poll.attempt.is_some() {
+        if poll.attempt_id.is_some() {
             // Nobody waits for the answer of a request that was repeated.
-            let given_up = self
+            let superseded = self
                 .polls
-                .take(&pair, &|other| other.attempt == poll.attempt && (other.kind, other.queue) == (kind, queue));
-            cx.effects.extend(given_up.iter().map(|poll| nothing(poll, cx.turn)));
+                .take(&topic_group, &|other| other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue));
+            cx.effects.extend(superseded.iter().map(|poll| empty_response(poll, cx.turn)));
         }
-        self.polls.add(&pair, poll);
+        self.polls.add(&topic_group, poll);
         Ok(())
     }
 
-    fn check_limits(&self, header: &PopRequest<'_>, pair: &TopicGroup) -> Result<(), Error> {
+    fn check_limits(&self, header: &PopRequest<'_>, topic_group: &TopicGroup) -> Result<(), Error> {
         if usize::try_from(header.max_msg_nums).is_ok_and(|messages| messages > BATCH_MAX) {
             let reason = format!("maxMsgNums is {}, one pop takes {BATCH_MAX} messages at most", header.max_msg_nums);
             return Err(Error::InvalidParameter { reason });
         }
-        if header.attempt_id.is_some_and(|attempt| attempt.len() > ATTEMPT_BYTES_MAX) {
+        if header.attempt_id.is_some_and(|attempt_id| attempt_id.len() > ATTEMPT_BYTES_MAX) {
             return Err(Error::InvalidParameter {
                 reason: format!("attemptId is longer than {ATTEMPT_BYTES_MAX} bytes"),
             });
         }
         let checkpoints = self.leases.checkpoints().len();
         if checkpoints >= 2 * CHECKPOINTS_MAX
-            || checkpoints >= CHECKPOINTS_MAX && self.leases.hidden_of(pair) > MODEST_HIDDEN
+            || checkpoints >= CHECKPOINTS_MAX && self.leases.invisible_count(topic_group) > INVISIBLE_ALLOWANCE
         {
             let reason =
                 format!("{CHECKPOINTS_MAX} pops are not acknowledged; rocketmq_consumer_inflight_messages shows whose");
@@ -140,17 +140,17 @@ impl Tenure {
 
     fn polling_info(&self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
         let header = PollingInfoRequest::decode(&command.ext)?;
-        let (pair, ..) = check_readable(header.topic, header.consumer_group, cx)?;
+        let (topic_group, ..) = check_readable(header.topic, header.consumer_group, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
-        let polls = self.polls.of(&pair).filter(|poll| poll.kind == Kind::Pop && poll.queue == queue).count();
-        let mut answer = ok();
-        PollingInfoResponse { polling_num: i32::try_from(polls).unwrap_or(i32::MAX) }.encode(&mut answer.ext);
-        Ok(answer)
+        let polls = self.polls.iter_for(&topic_group).filter(|poll| poll.kind == PollKind::Pop && poll.queue == queue).count();
+        let mut response = ok();
+        PollingInfoResponse { polling_num: i32::try_from(polls).unwrap_or(i32::MAX) }.encode(&mut response.ext);
+        Ok(response)
     }
 }
 
 /// A notification and a peek are pops that take nothing.
-fn as_pop(command: &Command) -> Result<(Kind, PopRequest<'_>), Error> {
+fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error> {
     Ok(match command.code {
         request::NOTIFICATION => {
             let NotificationRequest {
@@ -164,18 +164,18 @@ fn as_pop(command: &Command) -> Result<(Kind, PopRequest<'_>), Error> {
                 exp_type,
                 exp,
             } = NotificationRequest::decode(&command.ext)?;
-            let whose = PopRequest { consumer_group, topic, queue_id, max_msg_nums: 1, ..PopRequest::default() };
-            (Kind::Notification, PopRequest { poll_time, born_time, order, attempt_id, exp_type, exp, ..whose })
+            let base = PopRequest { consumer_group, topic, queue_id, max_msg_nums: 1, ..PopRequest::default() };
+            (PollKind::Notification, PopRequest { poll_time, born_time, order, attempt_id, exp_type, exp, ..base })
         }
         request::PEEK_MESSAGE => {
             let PeekRequest { consumer_group, topic, queue_id, max_msg_nums } = PeekRequest::decode(&command.ext)?;
             let max_msg_nums = max_msg_nums.min(BATCH_MAX as i32);
-            (Kind::Peek, PopRequest { consumer_group, topic, queue_id, max_msg_nums, ..PopRequest::default() })
+            (PollKind::Peek, PopRequest { consumer_group, topic, queue_id, max_msg_nums, ..PopRequest::default() })
         }
         _ => {
             let header = PopRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
-            (Kind::Pop, PopRequest { invisible_time, ..header })
+            (PollKind::Pop, PopRequest { invisible_time, ..header })
         }
     })
 }
@@ -193,7 +193,7 @@ pub(super) fn check_readable(
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
     }
-    let (group, settings) = cx.catalogue.group_in_use(cx.turn, group)?;
+    let (group, settings) = cx.catalogue.require_group(cx.turn, group)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: group.to_string() });
     }
@@ -203,7 +203,7 @@ pub(super) fn check_readable(
     Ok((TopicGroup { topic, group }, config, settings))
 }
 
-fn wanted(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
+fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
     let Some(expression) = header.exp.filter(|expression| !expression.is_empty()) else {
         return Ok((TagFilter::All, None));
     };
@@ -218,19 +218,19 @@ fn wanted(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, O
 
 /// What every answer to a pop says.
 pub(super) fn pop_header(poll: &Poll, pop_time: Millis) -> PopResponse<'static> {
-    let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { OWN_QUEUE };
+    let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { NATIVE_REVIVE_QUEUE };
     PopResponse { pop_time, invisible_time: poll.invisible_time, revive_qid, ..PopResponse::default() }
 }
 
-pub(super) fn notification(has_msg: bool, polling_full: bool) -> Command {
-    let mut answer = ok();
-    NotificationResponse { has_msg, polling_full }.encode(&mut answer.ext);
-    answer
+pub(super) fn notification_response(has_msg: bool, polling_full: bool) -> Command {
+    let mut response = ok();
+    NotificationResponse { has_msg, polling_full }.encode(&mut response.ext);
+    response
 }
 
 /// Answers a poll that gets no messages.
-pub(super) fn nothing(poll: &Poll, turn: &Turn) -> PopEffect {
-    let late = poll.late_millis.map(|millis| {
+pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
+    let late_remark = poll.late_millis.map(|millis| {
         format!(
             "the broker[{}] {LATE_POP_REMARK}: the request arrived {millis} ms after bornTime + pollTime; the client's \
              clock is behind the broker's, or the request was delayed",
@@ -238,16 +238,16 @@ pub(super) fn nothing(poll: &Poll, turn: &Turn) -> PopEffect {
         )
     });
     let code = match poll.kind {
-        Kind::Notification => {
-            let response = Command { remark: late, ..notification(false, poll.is_one_too_many) };
+        PollKind::Notification => {
+            let response = Command { remark: late_remark, ..notification_response(false, poll.is_over_limit) };
             return PopEffect::Reply { to: poll.to, response };
         }
-        Kind::Peek => response::PULL_NOT_FOUND,
-        Kind::Pop if poll.is_one_too_many => response::POLLING_FULL,
-        Kind::Pop => response::POLLING_TIMEOUT,
+        PollKind::Peek => response::PULL_NOT_FOUND,
+        PollKind::Pop if poll.is_over_limit => response::POLLING_FULL,
+        PollKind::Pop => response::POLLING_TIMEOUT,
     };
     let mut response =
-        Command { code, remark: late.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
+        Command { code, remark: late_remark.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
     pop_header(poll, turn.time.wall).encode(&mut response.ext);
     PopEffect::Reply { to: poll.to, response }
 }

@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::PopEffect;
-use super::service::{RETRY_MILLIS, Tenure};
-use super::timer_records::Fired;
-use super::{Context, Found, Scanned};
+use super::service::{RETRY_MILLIS, PopService};
+use super::timer_records::TimerOrigin;
+use super::{Context, ScanOutput, PopScanResult};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
-use crate::broker::pop::inflight::records::Record;
-use crate::broker::pop::inflight::{Checkpoint, Leases, RevivePlace};
+use crate::broker::pop::inflight::records::ReviveRecord;
+use crate::broker::pop::inflight::{Checkpoint, LeaseTable, RevivePosition};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::{Arrival, Patience, ReadError, RunLimit, View};
+use crate::store::{Arrival, ReadMode, ReadError, ScanLimit, View};
 
 /// New checkpoints all go to one queue, so they have one order. Java uses `reviveQueueNum` of them.
-pub(super) const OWN_QUEUE: QueueId = QueueId(0);
+pub(super) const NATIVE_REVIVE_QUEUE: QueueId = QueueId(0);
 
 /// So many queues are looked for.
-pub(super) const QUEUES_MAX: i32 = 256;
+pub(super) const REVIVE_QUEUES_MAX: i32 = 256;
 
-const PAGE: RunLimit = RunLimit { messages: 2_048, bytes: 1 << 20 };
+const BATCH_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 1 << 20 };
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Reader {
+struct QueueProgress {
     /// The table has all records before this.
     next: QueueOffset,
     end: QueueOffset,
@@ -38,130 +38,130 @@ struct Reader {
 #[derive(Debug)]
 pub(super) struct ReviveLog {
     /// The topic, and the group whose offsets name the last record of each queue that is not needed.
-    pair: TopicGroup,
-    queues: BTreeMap<QueueId, Reader>,
+    topic_group: TopicGroup,
+    queues: BTreeMap<QueueId, QueueProgress>,
     /// Nothing is read until the log that the tenure began with is dispatched up to this end.
-    awaited: Option<PhysicalOffset>,
+    awaited_dispatch: Option<PhysicalOffset>,
     is_reading: bool,
     not_before: Moment,
     /// Less of it may be needed than its offsets say.
-    pub has_moved: bool,
+    pub needs_commit: bool,
 }
 
 impl ReviveLog {
     pub fn new(turn: &Turn) -> ReviveLog {
         let topic = topic_name::revive_topic(&turn.identity.cluster).into();
         ReviveLog {
-            pair: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
+            topic_group: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
             queues: BTreeMap::new(),
             // The log of a slave may end within a record.
-            awaited: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
+            awaited_dispatch: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
             is_reading: false,
             not_before: Moment(0),
-            has_moved: false,
+            needs_commit: false,
         }
     }
 
     pub fn topic(&self) -> &Arc<str> {
-        &self.pair.topic
+        &self.topic_group.topic
     }
 
     /// A record that is appended now stands here or later.
-    pub fn read_to(&self, queue: QueueId) -> QueueOffset {
-        self.queues.get(&queue).map(|reader| reader.next).unwrap_or_default()
+    pub fn next_offset(&self, queue: QueueId) -> QueueOffset {
+        self.queues.get(&queue).map(|progress| progress.next).unwrap_or_default()
     }
 
-    pub fn arrived(&mut self, arrival: &Arrival) {
-        if arrival.topic == self.pair.topic {
+    pub fn on_arrival(&mut self, arrival: &Arrival) {
+        if arrival.topic == self.topic_group.topic {
             self.queues.entry(arrival.queue).or_default().end = arrival.queue_offset + 1;
         }
     }
 
     /// What the tenure has written itself need not be read.
-    pub fn appended(&mut self, queue: QueueId, offset: QueueOffset) {
-        let reader = self.queues.entry(queue).or_default();
-        if reader.next == offset {
-            reader.next = offset + 1;
+    pub fn on_appended(&mut self, queue: QueueId, offset: QueueOffset) {
+        let progress = self.queues.entry(queue).or_default();
+        if progress.next == offset {
+            progress.next = offset + 1;
         }
-        self.has_moved = true;
+        self.needs_commit = true;
     }
 
     /// The ends of its queues.
-    pub fn ends(&self) -> Vec<RevivePlace> {
-        self.queues.iter().map(|(queue, reader)| (*queue, reader.end)).collect()
+    pub fn ends(&self) -> Vec<RevivePosition> {
+        self.queues.iter().map(|(queue, progress)| (*queue, progress.end)).collect()
     }
 
     /// Where there is most to read.
-    fn unread(&self) -> Option<RevivePlace> {
-        let behind = self.queues.iter().filter(|(_, reader)| reader.next < reader.end);
-        behind.max_by_key(|(_, reader)| reader.end - reader.next).map(|(queue, reader)| (*queue, reader.next))
+    fn most_unread(&self) -> Option<RevivePosition> {
+        let behind = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
+        behind.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
     }
 
     /// Whether it has records that the table does not know yet.
     pub fn is_behind(&self) -> bool {
-        self.unread().is_some()
+        self.most_unread().is_some()
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        (!self.is_reading && self.awaited.is_none() && self.unread().is_some()).then_some(self.not_before)
+        (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some()).then_some(self.not_before)
     }
 
     /// From where on each queue is needed.
-    pub fn floors(&mut self, leases: &Leases) -> Vec<RevivePlace> {
-        self.has_moved = false;
-        let floor = |queue, reader: &Reader| leases.first_anchored(queue).map_or(reader.next, |(offset, _)| offset);
-        self.queues.iter().map(|(queue, reader)| (*queue, floor(*queue, reader))).collect()
+    pub fn replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
+        self.needs_commit = false;
+        let replay_start = |queue, progress: &QueueProgress| leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset);
+        self.queues.iter().map(|(queue, progress)| (*queue, replay_start(*queue, progress))).collect()
     }
 
-    pub fn commit(&self, floors: &[RevivePlace], cx: &mut Context<'_>) {
-        for (queue, floor) in floors.iter().copied() {
-            if floor > self.committed_floor(queue, cx.offsets) {
-                self.commit_floor(queue, floor, cx);
+    pub fn commit(&self, replay_starts: &[RevivePosition], cx: &mut Context<'_>) {
+        for (queue, replay_start) in replay_starts.iter().copied() {
+            if replay_start > self.committed_replay_start(queue, cx.offsets) {
+                self.commit_replay_start(queue, replay_start, cx);
             }
         }
     }
 
     /// Whether the offsets leave any record of ours to be read.
     pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
-        self.committed_floor(OWN_QUEUE, offsets) < view.queue_range(&self.pair.topic, OWN_QUEUE).max
+        self.committed_replay_start(NATIVE_REVIVE_QUEUE, offsets) < view.queue_range(&self.topic_group.topic, NATIVE_REVIVE_QUEUE).max
     }
 
-    fn committed_floor(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
-        QueueOffset(offsets.committed(&self.pair, queue).map_or(0, |last| last.0.saturating_add(1).max(0)))
+    fn committed_replay_start(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
+        QueueOffset(offsets.committed(&self.topic_group, queue).map_or(0, |last| last.0.saturating_add(1).max(0)))
     }
 
-    fn commit_floor(&self, queue: QueueId, floor: QueueOffset, cx: &mut Context<'_>) {
-        cx.offsets.commit(cx.turn.time.wall, &self.pair.topic, &self.pair.group, queue, floor + -1);
+    fn commit_replay_start(&self, queue: QueueId, replay_start: QueueOffset, cx: &mut Context<'_>) {
+        cx.offsets.commit(cx.turn.time.wall, &self.topic_group.topic, &self.topic_group.group, queue, replay_start + -1);
     }
 
     fn open(&mut self, cx: &mut Context<'_>) {
-        for queue in (0..QUEUES_MAX).map(QueueId) {
-            let (floor, end) =
-                (self.committed_floor(queue, cx.offsets), cx.turn.view.queue_range(&self.pair.topic, queue).max);
+        for queue in (0..REVIVE_QUEUES_MAX).map(QueueId) {
+            let (replay_start, end) =
+                (self.committed_replay_start(queue, cx.offsets), cx.turn.view.queue_range(&self.topic_group.topic, queue).max);
             // The offsets are those of a longer log; what is written from here on must not count as done with.
-            if floor > end && !cx.turn.is_slave() {
-                self.commit_floor(queue, end, cx);
+            if replay_start > end && !cx.turn.is_slave() {
+                self.commit_replay_start(queue, end, cx);
             }
             if end.0 > 0 {
-                self.queues.insert(queue, Reader { next: floor.min(end), end });
+                self.queues.insert(queue, QueueProgress { next: replay_start.min(end), end });
             }
         }
     }
 }
 
-impl Tenure {
+impl PopService {
     /// Has the next records read. When there are none for the first time, the tenure is loaded.
     pub fn read_log(&mut self, cx: &mut Context<'_>) {
-        if self.log.awaited.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
-            self.log.open(cx);
+        if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
+            self.revive_log.open(cx);
         }
-        if self.log.awaited.is_some() || self.log.is_reading || cx.turn.time.steady < self.log.not_before {
+        if self.revive_log.awaited_dispatch.is_some() || self.revive_log.is_reading || cx.turn.time.steady < self.revive_log.not_before {
             return;
         }
-        if let Some(from) = self.log.unread() {
-            self.log.is_reading = true;
-            let (topic, broker_name) = (Arc::clone(self.log.topic()), cx.turn.identity.name.clone());
-            let scan = ReadPage { tenure: self.number, topic, from, broker_name, now: cx.turn.time };
+        if let Some(from) = self.revive_log.most_unread() {
+            self.revive_log.is_reading = true;
+            let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.turn.identity.name.clone());
+            let scan = ReadReviveBatch { service_id: self.id, topic, from, broker_name, now: cx.turn.time };
             cx.effects.push(PopEffect::Scan(Arc::new(scan)));
         } else if !self.is_loaded {
             self.is_loaded = true;
@@ -169,41 +169,41 @@ impl Tenure {
         }
     }
 
-    pub fn replay(&mut self, page: Page, cx: &mut Context<'_>) {
-        let Page { queue, next, records, trouble } = page;
-        if let Some(reason) = trouble {
+    pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
+        let ReviveBatch { queue, next, records, read_error } = batch;
+        if let Some(reason) = read_error {
             tracing::warn!(broker = %cx.turn.identity, %queue, reason, "records of the revive topic not read");
         }
-        let reader = self.log.queues.entry(queue).or_default();
-        if next <= reader.next {
-            self.log.not_before = cx.turn.time.steady.plus(RETRY_MILLIS);
+        let progress = self.revive_log.queues.entry(queue).or_default();
+        if next <= progress.next {
+            self.revive_log.not_before = cx.turn.time.steady.plus(RETRY_MILLIS);
         }
-        reader.next = reader.next.max(next);
-        (self.log.is_reading, self.log.has_moved) = (false, true);
-        records.into_iter().for_each(|(record, fired)| self.apply(record, fired, cx));
+        progress.next = progress.next.max(next);
+        (self.revive_log.is_reading, self.revive_log.needs_commit) = (false, true);
+        records.into_iter().for_each(|(record, timer_origin)| self.apply(record, timer_origin, cx));
     }
 
-    fn apply(&mut self, record: Record, fired: Option<Fired>, cx: &mut Context<'_>) {
+    fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
             // The tenure has written them itself.
-            Record::Reset(_) | Record::Checkpoint { next: Some(_), .. } if self.is_loaded && self.writes => {}
-            Record::Reset(_) if self.is_loaded => {}
-            Record::Revival(ack) => self.apply(*ack, fired, cx),
-            Record::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
-            Record::Checkpoint { mut checkpoint, next } => {
-                if let Some(fired) = fired {
-                    self.drop_finished(&mut checkpoint, fired);
+            ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. } if self.is_loaded && self.can_write => {}
+            ReviveRecord::Reset(_) if self.is_loaded => {}
+            ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
+            ReviveRecord::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
+            ReviveRecord::Checkpoint { mut checkpoint, next } => {
+                if let Some(timer_origin) = timer_origin {
+                    self.drop_finished(&mut checkpoint, timer_origin);
                 }
-                if fired.is_none() || !checkpoint.leases.is_empty() {
+                if timer_origin.is_none() || !checkpoint.leases.is_empty() {
                     self.restore(*checkpoint, next, cx);
                 }
             }
-            Record::Ack { queue, pop_time, offsets } => {
+            ReviveRecord::Ack { queue, pop_time, offsets } => {
                 for offset in offsets {
-                    if self.leases.find(&queue, offset).is_some_and(|(_, known, _)| known.stamp.pop_time == pop_time) {
+                    if self.leases.find(&queue, offset).is_some_and(|(_, existing, _)| existing.key.pop_time == pop_time) {
                         self.leases.release(&queue, offset);
-                    } else if let Some(fired) = fired {
-                        self.keep_early_ack((queue.clone(), pop_time, offset), fired, cx.turn);
+                    } else if let Some(timer_origin) = timer_origin {
+                        self.keep_early_ack((queue.clone(), pop_time, offset), timer_origin, cx.turn);
                     }
                 }
             }
@@ -212,18 +212,18 @@ impl Tenure {
 
     /// Of two checkpoints with one message the later pop counts. Of one checkpoint the later record does, unless it is only the twin.
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
-        let stamp = &checkpoint.stamp;
+        let key = &checkpoint.key;
         if self.is_loaded {
-            self.adopt_cursor(&stamp.queue, cx);
+            self.init_cursor_from_committed(&key.queue, cx);
         }
-        let cursor = self.leases.cursor_mut(&stamp.queue);
+        let cursor = self.leases.cursor_mut(&key.queue);
         cursor.next = cursor.next.max(next.unwrap_or_default());
         checkpoint.leases.retain(|lease| {
-            let known = self.leases.find(&stamp.queue, lease.offset).map(|(_, known, _)| known.stamp.pop_time);
-            known < Some(stamp.pop_time) || known == Some(stamp.pop_time) && next.is_some()
+            let existing = self.leases.find(&key.queue, lease.offset).map(|(_, existing, _)| existing.key.pop_time);
+            existing < Some(key.pop_time) || existing == Some(key.pop_time) && next.is_some()
         });
         for lease in &checkpoint.leases {
-            self.leases.release(&stamp.queue, lease.offset);
+            self.leases.release(&key.queue, lease.offset);
         }
         if !checkpoint.leases.is_empty() {
             self.leases.insert(checkpoint);
@@ -233,75 +233,75 @@ impl Tenure {
 
 /// Records of one queue.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct ReviveBatch {
     queue: QueueId,
     next: QueueOffset,
-    records: Vec<(Record, Option<Fired>)>,
+    records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
     /// Why some or all are missing.
-    trouble: Option<String>,
+    read_error: Option<String>,
 }
 
 #[derive(Debug)]
-struct ReadPage {
-    tenure: u64,
+struct ReadReviveBatch {
+    service_id: u64,
     topic: Arc<str>,
-    from: RevivePlace,
+    from: RevivePosition,
     broker_name: String,
     now: Now,
 }
 
-impl ReadPage {
-    fn event(&self, next: QueueOffset, records: Vec<(Record, Option<Fired>)>, trouble: Option<String>) -> Event {
-        let found = Found::Records(Page { queue: self.from.0, next, records, trouble });
-        Event::Pop(Scanned { tenure: self.tenure, found })
+impl ReadReviveBatch {
+    fn event(&self, next: QueueOffset, records: Vec<(ReviveRecord, Option<TimerOrigin>)>, read_error: Option<String>) -> Event {
+        let found = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
+        Event::Pop(PopScanResult { service_id: self.service_id, output: found })
     }
 }
 
-impl Scan for ReadPage {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        let run = view.read_run(&self.topic, self.from.0, self.from.1, PAGE, patience)?;
-        let (mut records, mut trouble) = (Vec::with_capacity(run.entries.len()), None);
+impl Scan for ReadReviveBatch {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        let run = view.scan_queue(&self.topic, self.from.0, self.from.1, BATCH_LIMIT, read_mode)?;
+        let (mut records, mut read_error) = (Vec::with_capacity(run.entries.len()), None);
         for entry in &run.entries {
             let stored = entry.record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
-            match stored.map(|stored| (Record::read(&stored, &self.broker_name, self.now), stored)) {
+            match stored.map(|stored| (ReviveRecord::read(&stored, &self.broker_name, self.now), stored)) {
                 Some((Ok(record), stored)) => records.push((record, stored)),
-                Some((Err(error), _)) => trouble = Some(format!("record {}: {error}", entry.offset)),
-                None => trouble = Some(format!("record {} is damaged or has expired", entry.offset)),
+                Some((Err(error), _)) => read_error = Some(format!("record {}: {error}", entry.offset)),
+                None => read_error = Some(format!("record {} is damaged or has expired", entry.offset)),
             }
         }
         let (mut records, mut valid) = (records.into_iter().peekable(), Vec::new());
         while let Some((record, stored)) = records.next() {
-            let holds = match &record {
-                Record::Revival(ack) => {
-                    records.peek().is_none_or(|(next, _)| next != &**ack) && has_its_copy(view, &stored, patience)?
+            let is_valid = match &record {
+                ReviveRecord::ReviveMarker(ack) => {
+                    records.peek().is_none_or(|(next, _)| next != &**ack) && has_retry_copy(view, &stored, read_mode)?
                 }
                 _ => true,
             };
-            valid.extend(holds.then(|| (record, fired(&stored))));
+            valid.extend(is_valid.then(|| (record, timer_origin(&stored))));
         }
-        Ok(self.event(run.next, valid, trouble))
+        Ok(self.event(run.next, valid, read_error))
     }
 
-    fn failed(&self, reason: String) -> Event {
+    fn failure_event(&self, reason: String) -> Event {
         self.event(self.from.1, Vec::new(), Some(reason))
     }
 }
 
 /// `None` for a record that was appended to the revive topic directly.
-fn fired(record: &RecordView<'_>) -> Option<Fired> {
-    record.property(key::TIMER_OUT_MS).map(|_| Fired {
-        place: (record.queue_id, record.queue_offset),
-        stored: record.store_timestamp,
-        is_of_java: record.property(key::UNIQ_KEY).is_some(),
+fn timer_origin(record: &RecordView<'_>) -> Option<TimerOrigin> {
+    record.property(key::TIMER_OUT_MS).map(|_| TimerOrigin {
+        position: (record.queue_id, record.queue_offset),
+        stored_at: record.store_timestamp,
+        is_from_java: record.property(key::UNIQ_KEY).is_some(),
     })
 }
 
 /// Whether the log has the copy that was appended together with this announcement.
-fn has_its_copy(view: &View, revival: &RecordView<'_>, patience: Patience) -> Result<bool, ReadError> {
-    let next = view.record_at(revival.physical_offset + revival.bytes.len() as i64, patience)?;
+fn has_retry_copy(view: &View, marker: &RecordView<'_>, read_mode: ReadMode) -> Result<bool, ReadError> {
+    let next = view.record_at(marker.physical_offset + marker.bytes.len() as i64, read_mode)?;
     let copy = next.as_ref().and_then(|next| RecordView::parse(next, BodyCrc::Trust).ok());
     Ok(copy.is_some_and(|copy| {
-        copy.store_timestamp == revival.store_timestamp
+        copy.store_timestamp == marker.store_timestamp
             && topic_name::is_retry(copy.topic)
             && copy.property(key::ORIGIN_GROUP).is_some()
     }))

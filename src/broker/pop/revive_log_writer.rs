@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, VecDeque};
 use smallvec::{SmallVec, smallvec};
 
 use super::PopEffect;
-use super::revive_log_reader::OWN_QUEUE;
-use super::service::Tenure;
-use super::timer_records::as_timer;
-use super::{Context, What, Written};
+use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
+use super::service::PopService;
+use super::timer_records::to_timer_message;
+use super::{Context, AppendPurpose, PopAppendTag};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::RequestId;
 use crate::broker::pop::inflight::records;
-use crate::broker::pop::inflight::records::Writer;
-use crate::broker::pop::inflight::{Checkpoint, CheckpointId, GroupQueue, Stamp};
+use crate::broker::pop::inflight::records::RecordBuilder;
+use crate::broker::pop::inflight::{Checkpoint, CheckpointId, GroupQueue, CheckpointKey};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
 use crate::store::{Append, NewMessage};
 
 /// An ack joins one of so many before it that are of the same checkpoint.
-const MERGED_WITHIN: usize = 32;
+const ACK_MERGE_WINDOW: usize = 32;
 
 /// A start reads so many records of the revive topic, and [`RECORDS_PER_CHECKPOINT`] for each that is alive; older checkpoints are written again.
-pub(super) const REPLAYED_RECORDS: i64 = 8_192;
+pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
 /// Checkpoints that one round writes again at most.
@@ -31,19 +31,19 @@ const REWRITES_MAX: usize = 4_096;
 
 /// Leases of one checkpoint that have ended.
 #[derive(Debug)]
-struct Ended {
-    stamp: Stamp,
+struct PendingAck {
+    key: CheckpointKey,
     offsets: SmallVec<[QueueOffset; 4]>,
-    ending: Ending,
+    options: AckOptions,
 }
 
 /// What the end of a lease causes besides an ack record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ending {
+pub(super) struct AckOptions {
     /// The checkpoint, or its twin, may still be in a timer, so an ack follows it there.
-    pub is_timed: bool,
+    pub needs_timer_ack: bool,
     /// The metrics count an ack.
-    pub is_counted: bool,
+    pub counts_in_metrics: bool,
 }
 
 #[derive(Debug, Default)]
@@ -51,13 +51,13 @@ pub(super) struct Journal {
     resets: Vec<GroupQueue>,
     /// With each, whether it is written for the first time.
     checkpoints: BTreeMap<CheckpointId, bool>,
-    ended: Vec<Ended>,
+    ended: Vec<PendingAck>,
     /// Those of this turn.
-    pub answers: Vec<(RequestId, Command)>,
+    pub responses: Vec<(RequestId, Command)>,
     /// The end of the last record.
     pub end: PhysicalOffset,
     /// Bytes of messages in answers that wait for the log, by the end of their records.
-    waiting: VecDeque<(PhysicalOffset, usize)>,
+    waiting_responses: VecDeque<(PhysicalOffset, usize)>,
     pub waiting_bytes: usize,
 }
 
@@ -70,45 +70,45 @@ impl Journal {
         self.resets.push(queue.clone());
     }
 
-    pub fn ended(&mut self, stamp: Stamp, offset: QueueOffset, ending: Ending) {
+    pub fn ended(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
         // The acks of an ordered queue keep their order: a log that ends among them must leave no gap in a batch.
-        let is_candidate = |ended: &&mut Ended| match stamp.is_ordered {
-            true => ended.stamp.queue == stamp.queue,
-            false => ended.stamp == stamp && ended.ending == ending,
+        let is_candidate = |ended: &&mut PendingAck| match key.is_ordered {
+            true => ended.key.queue == key.queue,
+            false => ended.key == key && ended.options == options,
         };
-        let candidate = self.ended.iter_mut().rev().take(MERGED_WITHIN).find(is_candidate);
+        let candidate = self.ended.iter_mut().rev().take(ACK_MERGE_WINDOW).find(is_candidate);
         match candidate
-            .filter(|ended| ended.stamp == stamp && ended.ending == ending && ended.offsets.len() < BATCH_MAX)
+            .filter(|ended| ended.key == key && ended.options == options && ended.offsets.len() < BATCH_MAX)
         {
             Some(ended) => ended.offsets.push(offset),
-            None => self.ended.push(Ended { stamp, offsets: smallvec![offset], ending }),
+            None => self.ended.push(PendingAck { key, offsets: smallvec![offset], options }),
         }
     }
 
     /// A record is in the log, and these answers wait for it.
-    pub fn appended(&mut self, end: PhysicalOffset, answers: &[(RequestId, Command)]) {
+    pub fn on_appended(&mut self, end: PhysicalOffset, responses: &[(RequestId, Command)]) {
         self.end = end;
-        let bytes = answers.iter().map(|(_, answer)| answer.body.len()).sum();
+        let bytes = responses.iter().map(|(_, response)| response.body.len()).sum();
         if bytes > 0 {
-            self.waiting.push_back((end, bytes));
+            self.waiting_responses.push_back((end, bytes));
             self.waiting_bytes += bytes;
         }
     }
 
-    pub fn answered(&mut self, before: PhysicalOffset) {
-        while let Some((_, bytes)) = self.waiting.pop_front_if(|(end, _)| *end <= before) {
+    pub fn on_responses_sent(&mut self, before: PhysicalOffset) {
+        while let Some((_, bytes)) = self.waiting_responses.pop_front_if(|(end, _)| *end <= before) {
             self.waiting_bytes -= bytes;
         }
     }
 }
 
-impl Tenure {
+impl PopService {
     /// Puts messages in flight; leases that they had end.
-    pub fn lease(&mut self, mut checkpoint: Checkpoint) {
-        checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.stamp.queue, lease.offset));
-        match self.writes {
-            true => checkpoint.anchor(self.log.read_to(OWN_QUEUE)),
-            false => checkpoint.pins = true,
+    pub fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
+        checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
+        match self.can_write {
+            true => checkpoint.set_revive_position(self.revive_log.next_offset(NATIVE_REVIVE_QUEUE)),
+            false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
         self.journal.checkpoints.insert(id, true);
@@ -116,28 +116,28 @@ impl Tenure {
 
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
-        if let Some(stamp) = self.leases.release(queue, offset) {
-            if stamp.pop_time < self.began && !stamp.is_ordered {
-                self.timed.settle(&stamp, offset);
+        if let Some(key) = self.leases.release(queue, offset) {
+            if key.pop_time < self.started_at && !key.is_ordered {
+                self.timer_records.mark_finished(&key, offset);
             }
-            let ending = Ending { is_timed: records::is_long(&stamp), is_counted: true };
-            self.journal.ended(stamp, offset, ending);
-            self.log.has_moved = true;
+            let options = AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
+            self.journal.ended(key, offset, options);
+            self.revive_log.needs_commit = true;
         }
     }
 
     /// Writes a checkpoint again, so that its older records are not needed.
-    pub fn rewrite(&mut self, id: CheckpointId) {
-        self.leases.update(id, |checkpoint| checkpoint.anchor(self.log.read_to(checkpoint.stamp.revive_queue)));
+    pub fn rewrite_checkpoint(&mut self, id: CheckpointId) {
+        self.leases.update(id, |checkpoint| checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue)));
         self.journal.checkpoints.entry(id).or_insert(false);
     }
 
     pub fn rewrite_old_checkpoints(&mut self) {
-        let alive = self.leases.checkpoints().len() as i64;
-        let before = self.log.read_to(OWN_QUEUE) + -(REPLAYED_RECORDS + RECORDS_PER_CHECKPOINT * alive);
+        let live_checkpoints = self.leases.checkpoints().len() as i64;
+        let before = self.revive_log.next_offset(NATIVE_REVIVE_QUEUE) + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
         for _ in 0..REWRITES_MAX {
-            match self.leases.first_anchored(OWN_QUEUE) {
-                Some((offset, id)) if self.writes && offset < before => self.rewrite(id),
+            match self.leases.oldest_in_revive_queue(NATIVE_REVIVE_QUEUE) {
+                Some((offset, id)) if self.can_write && offset < before => self.rewrite_checkpoint(id),
                 _ => break,
             }
         }
@@ -148,38 +148,38 @@ impl Tenure {
         if self.journal.is_empty() {
             return;
         }
-        let mut records = if self.writes { self.records(cx) } else { Vec::new() }.into_iter();
+        let mut records = if self.can_write { self.build_records(cx) } else { Vec::new() }.into_iter();
         self.journal.resets.clear();
         self.journal.checkpoints.clear();
         self.journal.ended.clear();
         while let Some(record) = records.next() {
-            let answers = if records.len() == 0 { std::mem::take(&mut self.journal.answers) } else { Vec::new() };
-            let queue = (record.topic == *self.log.topic()).then_some(record.queue);
-            cx.effects.push(self.append(smallvec![record], What::Record { queue, answers }));
+            let responses = if records.len() == 0 { std::mem::take(&mut self.journal.responses) } else { Vec::new() };
+            let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
+            cx.effects.push(self.append(smallvec![record], AppendPurpose::Record { queue, responses }));
         }
     }
 
     /// Checkpoints come before acks: a log that ends between the two of an extension still has the message in flight.
-    fn records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
+    fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let writer = self.writer(cx.turn);
-        let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(OWN_QUEUE, queue)).collect();
-        for (checkpoint, is_new, next) in self.unwritten().into_iter().rev() {
+        let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(NATIVE_REVIVE_QUEUE, queue)).collect();
+        for (checkpoint, is_new, next) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(writer.checkpoint(checkpoint, next));
             if !checkpoint.is_ack_deferred {
-                cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
+                cx.stats.record_checkpoint(cx.turn.time.steady, &checkpoint.key.queue.topic_group);
             }
-            if is_new && records::is_long(&checkpoint.stamp) {
-                records.extend(as_timer(cx.turn, &checkpoint.stamp, writer.timed_checkpoint(checkpoint)));
+            if is_new && records::has_long_invisible_time(&checkpoint.key) {
+                records.extend(to_timer_message(cx.turn, &checkpoint.key, writer.timed_checkpoint(checkpoint)));
             }
         }
-        for Ended { stamp, offsets, ending } in &self.journal.ended {
-            if ending.is_timed {
-                records.extend(as_timer(cx.turn, stamp, writer.timed_ack(stamp, offsets)));
+        for PendingAck { key, offsets, options } in &self.journal.ended {
+            if options.needs_timer_ack {
+                records.extend(to_timer_message(cx.turn, key, writer.timed_ack(key, offsets)));
             }
-            records.push(writer.ack(stamp, offsets));
+            records.push(writer.ack(key, offsets));
             // Leases that end with their topic or group are no acks.
-            if ending.is_counted && self.leases.cursor(&stamp.queue).is_some() {
-                cx.stats.acknowledged(cx.turn.time.steady, &stamp.queue.pair, offsets.len() as u64);
+            if options.counts_in_metrics && self.leases.cursor(&key.queue).is_some() {
+                cx.stats.record_acks(cx.turn.time.steady, &key.queue.topic_group, offsets.len() as u64);
             }
         }
         records
@@ -187,13 +187,13 @@ impl Tenure {
 
     /// The checkpoints of the journal, newest first: whether each is new, and where its group goes on if the log ends behind it. That is
     /// before the messages of those that follow, which nothing else would bring back.
-    fn unwritten(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
-        let known = self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
-        let mut goes_on = BTreeMap::new();
-        let with_next = known.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
-            let queue = &checkpoint.stamp.queue;
-            let at_last = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();
-            let before = goes_on.entry(queue).or_insert(at_last);
+    fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
+        let existing = self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
+        let mut next_by_queue = BTreeMap::new();
+        let with_next = existing.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
+            let queue = &checkpoint.key.queue;
+            let cursor_next = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();
+            let before = next_by_queue.entry(queue).or_insert(cursor_next);
             let next = *before;
             *before = checkpoint.leases.iter().filter(|_| is_new).map(|lease| lease.offset).fold(next, Ord::min);
             (checkpoint, is_new, next)
@@ -201,9 +201,9 @@ impl Tenure {
         with_next.collect()
     }
 
-    pub fn writer<'a>(&'a self, turn: &'a Turn) -> Writer<'a> {
-        Writer {
-            topic: self.log.topic(),
+    pub fn writer<'a>(&'a self, turn: &'a Turn) -> RecordBuilder<'a> {
+        RecordBuilder {
+            topic: self.revive_log.topic(),
             broker_name: &turn.identity.name,
             host: turn.store_host(),
             now: turn.time.wall,
@@ -211,7 +211,7 @@ impl Tenure {
         }
     }
 
-    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, what: What) -> PopEffect {
-        PopEffect::Append { messages: Append { messages }, written: Written { tenure: self.number, what } }
+    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
+        PopEffect::Append { messages: Append { messages }, tag: PopAppendTag { service_id: self.id, purpose } }
     }
 }

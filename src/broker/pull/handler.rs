@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! header -> checks -> Action::Pull -> found: the reader answers with `found`
-//!                                  -> nothing: `nothing_pulled` -> held (long poll) or answered
+//!                                  -> nothing: `on_empty_pull` -> held (long poll) or answered
 //! held -> arrival or deadline -> Action::Pull once more, not held again
 //! ```
 //! A pull with an SQL92 expression goes on by itself over what it does not want (`broker/filter/sql.rs`).
@@ -18,13 +18,13 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::filter::sql::Search;
+use crate::broker::filter::sql::SqlSearch;
 use crate::broker::filter::{retry, sql};
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pull::long_poll::{Advice, Pull, SlaveAdvice};
+use crate::broker::pull::long_poll::{BrokerSuggestion, Pull, SlavePullPolicy};
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
 use crate::protocol::codes::response;
@@ -34,7 +34,7 @@ use crate::protocol::headers::pull::{PullRequest, PullResponse};
 use crate::protocol::ids::{BrokerId, Millis, Moment, QueueOffset};
 use crate::protocol::sql92::Filter;
 use crate::protocol::sys_flag::{self, perm};
-use crate::store::{GetStatus, Read};
+use crate::store::{GetStatus, ReadResult};
 
 /// Messages of one pull at most, whatever the client asks for.
 const MESSAGES_MAX: i32 = 1024;
@@ -46,7 +46,7 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 /// one that tells the new subscription is then probably on its way. Later it is answered whatever its tags are, which clients check
 /// again. Java refuses it until the next heartbeat; but its clients leave out the one after a rebalance while another is under way,
 /// and got nothing for 30 s (apache/rocketmq#3434). Their pulls begin 500 ms after a rebalance.
-const HEARTBEATS_FOLLOW_MILLIS: i64 = 200;
+const HEARTBEAT_GRACE_MILLIS: i64 = 200;
 
 /// Room for the header of an answer: its fields, and their names with numbers of usual length.
 const HEADER_FIELDS: usize = 6;
@@ -69,8 +69,8 @@ impl Core {
         if !perm::is_readable(i32::from(self.turn.config.requests.permission)) {
             return Err(Error::BrokerNotReadable { broker: self.turn.config.addresses.client.to_string() });
         }
-        let (group, settings) = group_that_may_consume(&mut self.catalogue, &self.turn, header.consumer_group)?;
-        let (topic, config) = self.catalogue.topic(header.topic)?;
+        let (group, settings) = consumable_group(&mut self.metadata, &self.turn, header.consumer_group)?;
+        let (topic, config) = self.metadata.topic(header.topic)?;
         let (topic, config) = (Arc::clone(topic), Arc::clone(config));
         if !perm::is_readable(config.perm) {
             return Err(Error::TopicNotReadable { topic: topic.to_string() });
@@ -79,11 +79,11 @@ impl Core {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
-        let (tags, filter) = self.wanted(client, &header, &group, &settings)?;
+        let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
         let hold_until = hold_until(&self.turn, &header);
-        let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::UNHELD_MILLIS));
+        let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::UNSUSPENDED_SEARCH_MILLIS));
         let pair = TopicGroup { topic, group };
-        let retry_filter = retry::filter(&self.catalogue, &self.consumption.offsets, &pair);
+        let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumption.offsets, &pair);
         let TopicGroup { topic, group } = pair;
         let pull = Box::new(Pull {
             retry_filter,
@@ -95,17 +95,17 @@ impl Core {
             from: header.queue_offset,
             messages_max: usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1),
             tags,
-            search: filter.map(|filter| Search::new(filter, until)),
+            search: filter.map(|filter| SqlSearch::new(filter, until)),
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            advice: advice(&self.leadership, &self.turn, &settings),
+            suggestion: advice(&self.ha, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
         if let Some(offset) = self.consumption.offsets.take_reset(&pull.topic, &pull.group, pull.queue) {
-            actions.push(Action::Reply { to, response: moved(&self.turn, &pull, offset) });
+            actions.push(Action::Reply { to, response: offset_reset_response(&self.turn, &pull, offset) });
             return Ok(());
         }
         actions.push(Action::Pull { pull });
@@ -113,7 +113,7 @@ impl Core {
     }
 
     /// What a pull wants, tags or properties: from its own header, or from the group's last heartbeat.
-    fn wanted(
+    fn resolve_subscription(
         &mut self,
         client: &Client,
         header: &PullRequest<'_>,
@@ -131,23 +131,23 @@ impl Core {
                 .map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
             return Ok((codes.map_or(TagFilter::All, TagFilter::codes), None));
         }
-        let known = self.clients.consumers.get(group);
-        let known = known.ok_or_else(|| Error::SubscriptionGroupUnknown { group: group.to_owned() })?;
-        if !settings.consume_broadcast_enable && known.message_model == MessageModel::Broadcasting {
+        let consumer_group = self.clients.consumers.get(group);
+        let consumer_group = consumer_group.ok_or_else(|| Error::SubscriptionGroupUnknown { group: group.to_owned() })?;
+        if !settings.consume_broadcast_enable && consumer_group.message_model == MessageModel::Broadcasting {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
         let (topic, group) = (|| header.topic.to_owned(), || group.to_owned());
-        if self.catalogue.groups.is_reading_forbidden(&settings.group_name, header.topic) {
+        if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
             return Err(Error::GroupForbidden { group: group(), topic: topic() });
         }
-        let subscription = known.subscriptions.get(header.topic);
+        let subscription = consumer_group.subscriptions.get(header.topic);
         let subscription =
             subscription.ok_or_else(|| Error::SubscriptionNotExist { group: group(), topic: topic() })?;
         if subscription.sub_version < header.sub_version {
-            let heard = known.members.get(&client.connection).map(|member| member.heard.steady);
-            let follows = heard.is_some_and(|heard| self.turn.time.steady.since(heard) < HEARTBEATS_FOLLOW_MILLIS);
+            let last_heartbeat = consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
+            let within_grace_period = last_heartbeat.is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
             // Clients do not check properties again.
-            if follows || (by_properties && !filter::is_tag_type(Some(kind))) {
+            if within_grace_period || (by_properties && !filter::is_tag_type(Some(kind))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
             self.consumption.filters.find(by_properties, kind, "")?;
@@ -169,46 +169,46 @@ impl Leadership {
     /// further must not be sent back.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
-            return self.is_fenced(turn) || !replica.shows_all(turn.view.dispatched());
+            return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
         let Some(member) = &self.log.member else { return false };
         let committed = member.raft().committed();
         let is_open = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
-        !(member.is_sure_to_lead() && is_open && turn.view.dispatched() >= committed)
+        !(member.has_leader_lease() && is_open && turn.view.dispatched() >= committed)
     }
 }
 
 /// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
-fn advice(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> Advice {
+fn advice(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
     let (recent, old) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
     };
-    let slave = turn.is_slave().then(|| SlaveAdvice {
-        master_is_there: leadership.master_is_there(turn),
+    let slave = turn.is_slave().then(|| SlavePullPolicy {
+        master_online: leadership.is_master_available(turn),
         corrects_offsets: turn.config.requests.slave_corrects_offsets,
     });
-    Advice { recent, old, slave, lags: leadership.may_lag(turn) }
+    BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: leadership.may_lag(turn) }
 }
 
 /// The master of this slave is back: whoever waits here is sent to it (Java: `notifyMasterOnline`).
-pub(in crate::broker) fn master_is_back(consumption: &mut Consumption, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn on_master_online(consumption: &mut Consumption, actions: &mut Vec<Action>) {
     let mut pulls = consumption.pending_pulls.release_all(None);
     for pull in &mut pulls {
         pull.hold_until = None;
-        if let Some(slave) = &mut pull.advice.slave {
-            slave.master_is_there = true;
+        if let Some(slave) = &mut pull.suggestion.slave {
+            slave.master_online = true;
         }
     }
     read_again(pulls, actions);
 }
 
-fn group_that_may_consume(
+fn consumable_group(
     catalogue: &mut Catalogue,
     turn: &Turn,
     name: &str,
 ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-    let (group, settings) = catalogue.group_in_use(turn, name)?;
+    let (group, settings) = catalogue.require_group(turn, name)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: name.to_owned() });
     }
@@ -220,38 +220,38 @@ fn hold_until(turn: &Turn, header: &PullRequest<'_>) -> Option<Moment> {
         return None;
     }
     let short = i64::try_from(turn.config.requests.short_polling.as_millis()).unwrap_or(HOLD_MILLIS_MAX);
-    let wanted = if turn.config.requests.long_polling { header.suspend_timeout_millis } else { short };
-    Some(turn.time.steady.plus(wanted.clamp(0, HOLD_MILLIS_MAX)))
+    let requested_millis = if turn.config.requests.long_polling { header.suspend_timeout_millis } else { short };
+    Some(turn.time.steady.plus(requested_millis.clamp(0, HOLD_MILLIS_MAX)))
 }
 
 /// The queue was read and there was nothing for this pull.
-pub(in crate::broker) fn nothing_pulled(
+pub(in crate::broker) fn on_empty_pull(
     consumption: &mut Consumption,
     leadership: &Leadership,
     stats: &mut Stats,
     turn: &Turn,
     mut pull: Box<Pull>,
-    read: &Read,
+    read: &ReadResult,
     actions: &mut Vec<Action>,
 ) {
     // It may have come to a leader that is a follower now, whose queues may seem to end earlier.
-    pull.advice.lags |= leadership.may_lag(turn);
+    pull.suggestion.may_lag |= leadership.may_lag(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     if let Some(search) = &mut pull.search
         && read.status == GetStatus::NoMatchedMessage
-        && search.pass(turn.time.steady, read.next - pull.from)
+        && search.skip(turn.time.steady, read.next - pull.from)
     {
         pull.from = read.next;
         actions.push(Action::Pull { pull });
         return;
     }
-    stats.missed.add(turn.time.steady, 1);
-    let may_hold = pull.hold_until.is_some() && Reply::to(&pull, read).code == response::PULL_NOT_FOUND;
+    stats.pulls_missed.add(turn.time.steady, 1);
+    let may_hold = pull.hold_until.is_some() && PullOutcome::from_read(&pull, read).code == response::PULL_NOT_FOUND;
     if !may_hold {
-        let has_passed = is_at_end && pull.search.as_ref().is_some_and(Search::has_passed);
-        let status = if has_passed { GetStatus::NoMatchedMessage } else { read.status };
-        let read = Read { status, ..read.clone() };
-        actions.push(Action::Reply { to: pull.to, response: answer(&pull, &read, Bytes::new()) });
+        let has_skipped = is_at_end && pull.search.as_ref().is_some_and(SqlSearch::has_skipped);
+        let status = if has_skipped { GetStatus::NoMatchedMessage } else { read.status };
+        let read = ReadResult { status, ..read.clone() };
+        actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, &read, Bytes::new()) });
         return;
     }
     // A message may have come between the read and now; nobody would wake the pull for that one.
@@ -263,7 +263,7 @@ pub(in crate::broker) fn nothing_pulled(
         return;
     }
     if let Err(pull) = consumption.pending_pulls.hold(pull) {
-        actions.push(Action::Reply { to: pull.to, response: answer(&pull, read, Bytes::new()) });
+        actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, read, Bytes::new()) });
     }
 }
 
@@ -273,21 +273,21 @@ pub(in crate::broker) fn read_again(pulls: Vec<Pull>, actions: &mut Vec<Action>)
 }
 
 /// The answer to a held pull that ends without having been read again.
-pub(in crate::broker) fn nothing_new(turn: &Turn, pull: &Pull) -> Command {
-    empty_answer(turn, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
+pub(in crate::broker) fn not_found_response(turn: &Turn, pull: &Pull) -> Command {
+    empty_response(turn, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
 }
 
 /// An operator has moved the group: the client goes on from there.
-pub(crate) fn moved(turn: &Turn, pull: &Pull, next: QueueOffset) -> Command {
-    empty_answer(turn, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
+pub(crate) fn offset_reset_response(turn: &Turn, pull: &Pull, next: QueueOffset) -> Command {
+    empty_response(turn, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
 }
 
-fn empty_answer(turn: &Turn, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
+fn empty_response(turn: &Turn, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
     let range = turn.view.queue_range(&pull.topic, pull.queue);
-    let mut answer = Command { code, remark: Some(status.to_owned()), ..Command::default() };
-    let reply = Reply { code, suggest: pull.advice.recent, next };
-    reply.header(pull, range.min, range.max).encode(&mut answer.ext);
-    answer
+    let mut response = Command { code, remark: Some(status.to_owned()), ..Command::default() };
+    let outcome = PullOutcome { code, suggested_broker: pull.suggestion.hot_read_broker, next };
+    outcome.header(pull, range.min, range.max).encode(&mut response.ext);
+    response
 }
 
 /// The tags of a subscription of a heartbeat.
@@ -300,55 +300,55 @@ fn tags_of(subscription: &SubscriptionData) -> TagFilter {
 
 /// The answer to a pull after its queue was read, with the records that were found.
 #[must_use]
-pub fn answer(pull: &Pull, read: &Read, records: Bytes) -> Command {
-    let reply = Reply::to(pull, read);
+pub fn pull_response(pull: &Pull, read: &ReadResult, records: Bytes) -> Command {
+    let outcome = PullOutcome::from_read(pull, read);
     let remark = Some(status_name(read.status).to_owned());
     let ext = ExtFields::with_capacity(HEADER_FIELDS, HEADER_BYTES);
-    let mut answer = Command { code: reply.code, remark, body: records.into(), ext, ..Command::default() };
-    reply.header(pull, read.min, read.max).encode(&mut answer.ext);
-    answer
+    let mut response = Command { code: outcome.code, remark, body: records.into(), ext, ..Command::default() };
+    outcome.header(pull, read.min, read.max).encode(&mut response.ext);
+    response
 }
 
 /// What a consumer is told besides messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reply {
+struct PullOutcome {
     code: i32,
-    suggest: i64,
+    suggested_broker: i64,
     next: QueueOffset,
 }
 
-impl Reply {
+impl PullOutcome {
     /// `PullMessageProcessor.composeResponseHeader`, `DefaultPullMessageResultHandler` and `nextOffsetCorrection`: a slave that
     /// has nothing sends the consumer to its master as long as there is one, and it does not move consumers.
-    fn to(pull: &Pull, read: &Read) -> Reply {
-        let Advice { recent, old, slave, lags } = pull.advice;
-        let code = code_of(read.status, pull.from);
-        let mut reply = Reply { code, suggest: if read.cold { old } else { recent }, next: read.next };
+    fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
+        let BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: lags } = pull.suggestion;
+        let code = response_code(read.status, pull.from);
+        let mut outcome = PullOutcome { code, suggested_broker: if read.is_cold { old } else { recent }, next: read.next };
         if lags && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
-            (reply.code, reply.next) = (response::PULL_NOT_FOUND, pull.from);
+            (outcome.code, outcome.next) = (response::PULL_NOT_FOUND, pull.from);
         }
-        let Some(slave) = slave else { return reply };
+        let Some(slave) = slave else { return outcome };
         let found = read.status == GetStatus::Found;
         let has_skipped = matches!(read.status, GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving);
         if !slave.corrects_offsets && !found && !has_skipped {
-            reply.next = pull.from;
+            outcome.next = pull.from;
         }
-        if slave.master_is_there && !read.cold {
-            reply.suggest = MASTER_ID;
-            reply.code = if found { code } else { response::PULL_RETRY_IMMEDIATELY };
+        if slave.master_online && !read.is_cold {
+            outcome.suggested_broker = MASTER_ID;
+            outcome.code = if found { code } else { response::PULL_RETRY_IMMEDIATELY };
         }
-        if reply.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
+        if outcome.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
             // Java retries at once here too, which without a master turns into a loop; the consumer waits for a message.
-            reply.suggest = recent;
-            reply.code =
-                if slave.master_is_there { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };
+            outcome.suggested_broker = recent;
+            outcome.code =
+                if slave.master_online { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };
         }
-        reply
+        outcome
     }
 
     fn header(self, pull: &Pull, min: QueueOffset, max: QueueOffset) -> PullResponse {
         PullResponse {
-            suggest_which_broker_id: self.suggest,
+            suggest_which_broker_id: self.suggested_broker,
             next_begin_offset: self.next,
             min_offset: min,
             max_offset: max,
@@ -374,11 +374,11 @@ fn status_name(status: GetStatus) -> &'static str {
 }
 
 /// `PullMessageProcessor.composeResponseHeader`: the code of each outcome of a read.
-fn code_of(status: GetStatus, asked: QueueOffset) -> i32 {
+fn response_code(status: GetStatus, requested: QueueOffset) -> i32 {
     match status {
         GetStatus::Found => response::SUCCESS,
         GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving => response::PULL_RETRY_IMMEDIATELY,
-        GetStatus::NoMessageInQueue if asked.0 == 0 => response::PULL_NOT_FOUND,
+        GetStatus::NoMessageInQueue if requested.0 == 0 => response::PULL_NOT_FOUND,
         GetStatus::OffsetFoundNull | GetStatus::OffsetOverflowOne => response::PULL_NOT_FOUND,
         GetStatus::NoMessageInQueue | GetStatus::OffsetOverflowBadly | GetStatus::OffsetTooSmall => {
             response::PULL_OFFSET_MOVED
@@ -392,12 +392,12 @@ mod tests {
     use crate::broker::testing::Bench;
     use crate::protocol::ids::QueueId;
 
-    const BACK: Option<SlaveAdvice> = Some(SlaveAdvice { master_is_there: true, corrects_offsets: false });
-    const ALONE: Option<SlaveAdvice> = Some(SlaveAdvice { master_is_there: false, corrects_offsets: false });
-    const CORRECTS: Option<SlaveAdvice> = Some(SlaveAdvice { master_is_there: false, corrects_offsets: true });
+    const MASTER_ONLINE: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: true, corrects_offsets: false });
+    const MASTER_OFFLINE: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: false, corrects_offsets: false });
+    const CORRECTS_OFFSETS: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: false, corrects_offsets: true });
 
     /// A pull from 5, with `slaveReadEnable` of a group that has the ids 0 and 2.
-    fn pull(slave: Option<SlaveAdvice>, lags: bool) -> Pull {
+    fn pull(slave: Option<SlavePullPolicy>, lags: bool) -> Pull {
         Pull {
             to: RequestId(1),
             connection: crate::remoting::ConnectionId(1),
@@ -412,26 +412,26 @@ mod tests {
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            advice: Advice { recent: 0, old: 2, slave, lags },
+            suggestion: BrokerSuggestion { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag: lags },
         }
     }
 
     /// Code, suggested broker and next offset of the answer after a read that would go on at `max`.
-    fn answered(pull: &Pull, status: GetStatus, cold: bool, max: i64) -> (i32, i64, i64) {
+    fn outcome_fields(pull: &Pull, status: GetStatus, cold: bool, max: i64) -> (i32, i64, i64) {
         let (min, max) = (QueueOffset(0), QueueOffset(max));
-        let read = Read { status, next: max, min, max, messages: Vec::new(), bytes: 0, cold };
-        let reply = Reply::to(pull, &read);
-        (reply.code, reply.suggest, reply.next.0)
+        let read = ReadResult { status, next: max, min, max, messages: Vec::new(), bytes: 0, is_cold: cold };
+        let outcome = PullOutcome::from_read(pull, &read);
+        (outcome.code, outcome.suggested_broker, outcome.next.0)
     }
 
-    fn check(slave: Option<SlaveAdvice>, status: GetStatus, cold: bool, expected: (i32, i64, i64)) {
-        assert_eq!(answered(&pull(slave, false), status, cold, 9), expected, "{slave:?} {status:?} {cold}");
+    fn check(slave: Option<SlavePullPolicy>, status: GetStatus, cold: bool, expected: (i32, i64, i64)) {
+        assert_eq!(outcome_fields(&pull(slave, false), status, cold, 9), expected, "{slave:?} {status:?} {cold}");
     }
 
     #[test]
-    fn a_member_that_may_show_less_than_another_sends_nobody_back() {
+    fn a_lagging_member_does_not_rewind_consumers() {
         let check = |lags: bool, status: GetStatus, max: i64, expected: (i32, i64, i64)| {
-            assert_eq!(answered(&pull(None, lags), status, false, max), expected, "{lags} {status:?} {max}");
+            assert_eq!(outcome_fields(&pull(None, lags), status, false, max), expected, "{lags} {status:?} {max}");
         };
         check(false, GetStatus::OffsetOverflowBadly, 3, (21, 0, 3));
         check(true, GetStatus::OffsetOverflowBadly, 3, (19, 0, 5));
@@ -442,16 +442,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pull_that_came_to_a_leader_is_not_sent_back_by_the_follower_that_it_has_become() {
+    fn a_leader_deposed_during_a_pull_does_not_rewind_the_consumer() {
         let (mut bench, mut actions) = (Bench::new(), Vec::new());
         let (core, zero) = (&mut bench.machine.core, QueueOffset(0));
-        (core.leadership.log, _) = crate::quorum::testing::alone(bench.now.steady);
-        core.raft_event(bench.now.wall, crate::raft::Event::Broken { reason: String::new() }, &mut Vec::new());
+        (core.ha.log, _) = crate::quorum::testing::single_voter_leader(bench.now.steady);
+        core.raft_event(bench.now.wall, crate::raft::Event::DiskFailed { reason: String::new() }, &mut Vec::new());
         let status = GetStatus::NoMessageInQueue;
-        let read = Read { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, cold: false };
-        nothing_pulled(
+        let read = ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
+        on_empty_pull(
             &mut core.consumption,
-            &core.leadership,
+            &core.ha,
             &mut core.stats,
             &core.turn,
             Box::new(pull(None, false)),
@@ -463,32 +463,32 @@ mod tests {
     }
 
     #[test]
-    fn a_master_sends_who_reads_old_messages_to_a_slave() {
+    fn a_master_redirects_cold_reads_to_a_slave() {
         check(None, GetStatus::Found, false, (0, 0, 9));
         check(None, GetStatus::Found, true, (0, 2, 9));
         check(None, GetStatus::OffsetOverflowOne, false, (19, 0, 9));
     }
 
     #[test]
-    fn a_slave_sends_who_finds_nothing_to_its_master_while_there_is_one() {
-        check(BACK, GetStatus::Found, false, (0, 0, 9));
-        check(BACK, GetStatus::Found, true, (0, 2, 9));
-        check(BACK, GetStatus::OffsetOverflowOne, false, (20, 0, 5));
-        check(BACK, GetStatus::OffsetOverflowBadly, false, (20, 0, 5));
-        check(BACK, GetStatus::NoMatchedMessage, false, (20, 0, 9));
-        check(ALONE, GetStatus::Found, false, (0, 0, 9));
-        check(ALONE, GetStatus::OffsetOverflowOne, false, (19, 0, 5));
-        check(ALONE, GetStatus::OffsetTooSmall, false, (19, 0, 5));
-        check(ALONE, GetStatus::NoMatchedMessage, false, (20, 0, 9));
-        check(CORRECTS, GetStatus::OffsetTooSmall, false, (21, 0, 9));
+    fn a_slave_redirects_empty_pulls_to_an_online_master() {
+        check(MASTER_ONLINE, GetStatus::Found, false, (0, 0, 9));
+        check(MASTER_ONLINE, GetStatus::Found, true, (0, 2, 9));
+        check(MASTER_ONLINE, GetStatus::OffsetOverflowOne, false, (20, 0, 5));
+        check(MASTER_ONLINE, GetStatus::OffsetOverflowBadly, false, (20, 0, 5));
+        check(MASTER_ONLINE, GetStatus::NoMatchedMessage, false, (20, 0, 9));
+        check(MASTER_OFFLINE, GetStatus::Found, false, (0, 0, 9));
+        check(MASTER_OFFLINE, GetStatus::OffsetOverflowOne, false, (19, 0, 5));
+        check(MASTER_OFFLINE, GetStatus::OffsetTooSmall, false, (19, 0, 5));
+        check(MASTER_OFFLINE, GetStatus::NoMatchedMessage, false, (20, 0, 9));
+        check(CORRECTS_OFFSETS, GetStatus::OffsetTooSmall, false, (21, 0, 9));
     }
 
     #[test]
-    fn advice_follows_the_configuration() {
+    fn the_suggested_broker_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = Bench::with(lines).machine.core;
-            let advice = advice(&core.leadership, &core.turn, &SubscriptionGroupConfig::default());
-            assert_eq!((advice.recent, advice.old, advice.slave.is_some()), expected);
+            let advice = advice(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            assert_eq!((advice.hot_read_broker, advice.cold_read_broker, advice.slave.is_some()), expected);
         };
         check("", (0, 0, false));
         check("slaveReadEnable = true", (0, 1, false));

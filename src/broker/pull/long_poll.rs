@@ -19,10 +19,10 @@ use crate::remoting::ConnectionId;
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::retry::RetryFilter;
-use crate::broker::filter::sql::Search;
+use crate::broker::filter::sql::SqlSearch;
 
 /// Held pulls per broker.
-pub const HELD_MAX: usize = 100_000;
+pub const HELD_PULLS_MAX: usize = 100_000;
 
 /// A checked pull, with all that its answer needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Pull {
     /// The tags wanted.
     pub tags: TagFilter,
     /// The properties wanted, if not tags.
-    pub search: Option<Search>,
+    pub search: Option<SqlSearch>,
     /// Set when the topic is a retry topic of the group.
     pub retry_filter: Option<Arc<RetryFilter>>,
     /// Until when it may wait for a message; `None` once it may not (any more).
@@ -54,27 +54,27 @@ pub struct Pull {
     /// `groupSysFlag` of the answer.
     pub group_sys_flag: i32,
     /// Where the consumer is told to read on.
-    pub advice: Advice,
+    pub suggestion: BrokerSuggestion,
 }
 
 /// Where a consumer is told to read on (`suggestWhichBrokerId`), and how a slave answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Advice {
+pub struct BrokerSuggestion {
     /// The broker for what is recent: 0, or with `slaveReadEnable` the group's `brokerId`.
-    pub recent: i64,
+    pub hot_read_broker: i64,
     /// The broker for what is old: 0, or with `slaveReadEnable` the group's `whichBrokerWhenConsumeSlowly`.
-    pub old: i64,
+    pub cold_read_broker: i64,
     /// Set by a slave.
-    pub slave: Option<SlaveAdvice>,
+    pub slave: Option<SlavePullPolicy>,
     /// Another member of the DLedger group may have shown more: a consumer that is ahead of this one waits.
-    pub lags: bool,
+    pub may_lag: bool,
 }
 
 /// How a slave answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlaveAdvice {
+pub struct SlavePullPolicy {
     /// Its master is there: whoever finds nothing here asks the master.
-    pub master_is_there: bool,
+    pub master_online: bool,
     /// `offsetCheckInSlave`: it moves consumers whose offset it does not have; else only the master does.
     pub corrects_offsets: bool,
 }
@@ -94,7 +94,7 @@ impl PendingPulls {
     /// The pull itself, to be answered now.
     pub fn hold(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
         let Some(deadline) = pull.hold_until else { return Err(pull) };
-        if self.held.len() >= HELD_MAX {
+        if self.held.len() >= HELD_PULLS_MAX {
             return Err(pull);
         }
         self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().push(pull.to);
@@ -109,28 +109,28 @@ impl PendingPulls {
         let wanted =
             |id: &&RequestId| self.held.get(id).is_some_and(|pull| offset >= pull.from && pull.tags.matches(tags_code));
         let ids: Vec<RequestId> = waiting.iter().filter(wanted).copied().collect();
-        ids.into_iter().filter_map(|id| self.look(id)).collect()
+        ids.into_iter().filter_map(|id| self.release_on_arrival(id)).collect()
     }
 
     /// Releases a pull for what has come, which may be nothing that it looks for.
-    fn look(&mut self, id: RequestId) -> Option<Pull> {
+    fn release_on_arrival(&mut self, id: RequestId) -> Option<Pull> {
         let deadline = self.held.get(&id)?.hold_until;
         let pull = self.release(id)?;
         Some(Pull { hold_until: deadline.filter(|_| pull.search.is_some()), ..pull })
     }
 
     /// The pulls whose time is over.
-    pub fn expired(&mut self, now: Moment) -> Vec<Pull> {
-        let late: Vec<RequestId> =
+    pub fn release_expired(&mut self, now: Moment) -> Vec<Pull> {
+        let expired_ids: Vec<RequestId> =
             self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
-        late.into_iter().filter_map(|id| self.release(id)).collect()
+        expired_ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
     /// Forgets the pulls of a closed connection; returns them so that their reply slots can go too.
-    pub fn forget(&mut self, connection: ConnectionId) -> Vec<Pull> {
-        let gone: Vec<RequestId> =
+    pub fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
+        let ids: Vec<RequestId> =
             self.held.values().filter(|pull| pull.connection == connection).map(|pull| pull.to).collect();
-        gone.into_iter().filter_map(|id| self.release(id)).collect()
+        ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
     /// Releases every pull of a topic (it was deleted) or all of them (the broker stops).
@@ -203,7 +203,7 @@ mod tests {
             hold_until: Some(Moment(until)),
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            advice: Advice::default(),
+            suggestion: BrokerSuggestion::default(),
         })
     }
 
@@ -212,38 +212,38 @@ mod tests {
         pulls.iter().map(|pull| pull.to.0).collect()
     }
 
-    fn four() -> PendingPulls {
-        let mut holds = PendingPulls::default();
+    fn four_held_pulls() -> PendingPulls {
+        let mut pending = PendingPulls::default();
         for pull in [
             pull(1, "t", 5, TagFilter::All, 30),
             pull(2, "t", 5, TagFilter::codes([7]), 20),
             pull(3, "t", 9, TagFilter::All, 10),
             pull(4, "u", 0, TagFilter::All, 40),
         ] {
-            holds.hold(pull).unwrap();
+            pending.hold(pull).unwrap();
         }
-        holds
+        pending
     }
 
     #[test]
-    fn an_arrival_wakes_who_wants_it() {
-        let mut holds = four();
+    fn a_new_message_wakes_matching_pulls() {
+        let mut pending = four_held_pulls();
         let topic: Arc<str> = "t".into();
-        assert_eq!(ids(holds.wake(&topic, QueueId(1), QueueOffset(9), 7)), [] as [u64; 0]);
-        assert_eq!(ids(holds.wake(&topic, QueueId(0), QueueOffset(5), 8)), [1]);
-        assert_eq!(ids(holds.wake(&topic, QueueId(0), QueueOffset(9), 7)), [2, 3]);
-        assert_eq!(holds.len(), 1);
-        assert_eq!(holds.by_queue.len(), 1);
+        assert_eq!(ids(pending.wake(&topic, QueueId(1), QueueOffset(9), 7)), [] as [u64; 0]);
+        assert_eq!(ids(pending.wake(&topic, QueueId(0), QueueOffset(5), 8)), [1]);
+        assert_eq!(ids(pending.wake(&topic, QueueId(0), QueueOffset(9), 7)), [2, 3]);
+        assert_eq!(pending.len(), 1);
+        assert_eq!(pending.by_queue.len(), 1);
     }
 
     #[test]
-    fn deadlines_closures_and_deletions_release() {
-        let mut holds = four();
-        assert_eq!(holds.next_deadline(), Some(Moment(10)));
-        assert_eq!(ids(holds.expired(Moment(20))), [3, 2]);
-        assert_eq!(ids(holds.forget(ConnectionId(0))), [4]);
-        assert_eq!(ids(holds.release_all(Some("u"))), [] as [u64; 0]);
-        assert_eq!(ids(holds.release_all(None)), [1]);
-        assert!(holds.is_empty() && holds.by_queue.is_empty() && holds.by_deadline.is_empty());
+    fn timeouts_closed_connections_and_deletions_release_pulls() {
+        let mut pending = four_held_pulls();
+        assert_eq!(pending.next_deadline(), Some(Moment(10)));
+        assert_eq!(ids(pending.release_expired(Moment(20))), [3, 2]);
+        assert_eq!(ids(pending.release_connection(ConnectionId(0))), [4]);
+        assert_eq!(ids(pending.release_all(Some("u"))), [] as [u64; 0]);
+        assert_eq!(ids(pending.release_all(None)), [1]);
+        assert!(pending.is_empty() && pending.by_queue.is_empty() && pending.by_deadline.is_empty());
     }
 }

@@ -38,7 +38,7 @@ fn pull(bench: &mut Bench, from: &str, sys_flag: &str) -> Command {
     bench.ask(PULL_MESSAGE, &pull_fields("t", "0", from, sys_flag), "")
 }
 
-fn ready() -> Bench {
+fn bench_with_consumer() -> Bench {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
@@ -47,17 +47,17 @@ fn ready() -> Bench {
 }
 
 #[test]
-fn pulls_are_checked_in_javas_order() {
-    let mut bench = ready();
+fn pulls_are_validated_in_the_same_order_as_in_java() {
+    let mut bench = bench_with_consumer();
     bench.create_topic("u");
     bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
     let mut check = |changes: &[(&str, &str)], code: i32, forbidden: Option<&str>| {
-        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
+        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
         assert_eq!(
-            (answer.code, answer.ext.get("forbiddenType")),
+            (response.code, response.ext.get("forbiddenType")),
             (code, forbidden),
             "{changes:?} {:?}",
-            answer.remark
+            response.remark
         );
     };
     check(&[], 19, None);
@@ -73,8 +73,8 @@ fn pulls_are_checked_in_javas_order() {
 }
 
 #[test]
-fn a_newer_subscription_waits_only_for_heartbeats_that_follow_soon() {
-    let mut bench = ready();
+fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
+    let mut bench = bench_with_consumer();
     let old = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
     let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old}]}}"#);
     bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
@@ -82,8 +82,8 @@ fn a_newer_subscription_waits_only_for_heartbeats_that_follow_soon() {
     let mut check = |passed: i64, version: &str, kind: &str, code: i32| {
         bench.pass(passed);
         let changes = [("subVersion", version), ("expressionType", kind)];
-        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
-        assert_eq!(answer.code, code, "{:?}", answer.remark);
+        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+        assert_eq!(response.code, code, "{:?}", response.remark);
     };
     check(0, "2", "TAG", 25);
     check(199, "2", "TAG", 25);
@@ -93,32 +93,32 @@ fn a_newer_subscription_waits_only_for_heartbeats_that_follow_soon() {
 }
 
 #[test]
-fn a_topic_taken_from_the_group_is_not_given_out() {
-    let mut bench = ready();
+fn a_pull_without_read_permission_is_rejected() {
+    let mut bench = bench_with_consumer();
     bench.ask(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");
-    let answer = pull(&mut bench, "0", "0");
-    assert_eq!((answer.code, answer.ext.get("forbiddenType")), (16, Some("5")));
+    let response = pull(&mut bench, "0", "0");
+    assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("5")));
     let mut bench = Bench::with("brokerPermission = 2");
-    let answer = pull(&mut bench, "0", "0");
-    assert_eq!((answer.code, answer.ext.get("forbiddenType")), (16, Some("1")));
+    let response = pull(&mut bench, "0", "0");
+    assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("1")));
 }
 
 #[test]
-fn offsets_decide_the_code() {
-    let mut bench = ready();
+fn the_response_code_depends_on_the_requested_offset() {
+    let mut bench = bench_with_consumer();
     let mut check = |from: &str, code: i32, remark: &str, next: &str| {
-        let answer = pull(&mut bench, from, "0");
-        let got = (answer.code, answer.remark.as_deref(), answer.ext.get("nextBeginOffset"));
+        let response = pull(&mut bench, from, "0");
+        let got = (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"));
         assert_eq!(got, (code, Some(remark), Some(next)), "{from}");
     };
     check("0", 19, "NO_MESSAGE_IN_QUEUE", "0");
     check("5", 21, "NO_MESSAGE_IN_QUEUE", "0");
-    let mut bench = ready();
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "one", "");
     bench.produce("t", 0, "two", "TAGS\u{1}a\u{2}");
     let mut check = |from: &str, sys_flag: &str, code: i32, remark: &str, next: &str, messages: bool| {
-        let answer = pull(&mut bench, from, sys_flag);
-        let got = (answer.code, answer.remark.as_deref(), answer.ext.get("nextBeginOffset"), !answer.body.is_empty());
+        let response = pull(&mut bench, from, sys_flag);
+        let got = (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"), !response.body.is_empty());
         assert_eq!(got, (code, Some(remark), Some(next), messages), "{from}");
     };
     check("0", "0", 0, "FOUND", "2", true);
@@ -128,16 +128,16 @@ fn offsets_decide_the_code() {
 }
 
 #[test]
-fn a_pull_waits_for_a_message_it_wants() {
-    let mut bench = ready();
+fn a_long_poll_waits_for_a_matching_message() {
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "zero", "");
     let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "6"), ""));
     assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
     bench.produce("t", 0, "other", "TAGS\u{1}c\u{2}");
     assert_eq!(bench.answer(id), None);
     bench.produce("t", 0, "wanted", "TAGS\u{1}b\u{2}");
-    let answer = bench.answer(id).unwrap();
-    assert_eq!((answer.code, answer.ext.get("nextBeginOffset")), (0, Some("3")));
+    let response = bench.answer(id).unwrap();
+    assert_eq!((response.code, response.ext.get("nextBeginOffset")), (0, Some("3")));
     let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "3", "2"), ""));
     bench.pass(14_999);
     assert_eq!(bench.answer(id), None);
@@ -149,12 +149,12 @@ fn a_pull_waits_for_a_message_it_wants() {
 }
 
 /// A broker with consumers of `a > 1` in topic `t`, and a pull from an offset that may wait.
-fn ready_to_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> RequestId) {
+fn bench_with_sql_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> RequestId) {
     let mut bench = Bench::with("enablePropertyFilter = true");
     bench.create_topic("t");
     bench.create_group("g");
-    let wanted = format!(r#"{{"topic":"t","subString":"{expression}","subVersion":1,"expressionType":"SQL92"}}"#);
-    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{wanted}]}}"#);
+    let subscription = format!(r#"{{"topic":"t","subString":"{expression}","subVersion":1,"expressionType":"SQL92"}}"#);
+    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{subscription}]}}"#);
     bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
     let pull = |bench: &mut Bench, from: &str| {
         let changes = [("subVersion", "1"), ("expressionType", "SQL92")];
@@ -163,64 +163,64 @@ fn ready_to_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> Req
     (bench, pull)
 }
 
-fn answered(bench: &mut Bench, id: RequestId) -> (i32, String, usize) {
-    let answer = bench.answer(id).expect("an answer");
-    let messages = records(&answer.body.to_bytes(), BodyCrc::Check).count();
-    (answer.code, answer.ext.get("nextBeginOffset").unwrap_or_default().to_owned(), messages)
+fn pull_result(bench: &mut Bench, id: RequestId) -> (i32, String, usize) {
+    let response = bench.answer(id).expect("an answer");
+    let messages = records(&response.body.to_bytes(), BodyCrc::Check).count();
+    (response.code, response.ext.get("nextBeginOffset").unwrap_or_default().to_owned(), messages)
 }
 
 #[test]
-fn a_pull_by_properties_hears_only_of_what_it_wants() {
-    let (mut bench, pull) = ready_to_filter("a > 1");
+fn an_sql_pull_returns_only_matching_messages() {
+    let (mut bench, pull) = bench_with_sql_filter("a > 1");
     for value in ["1", "2", "x", "3", "0"] {
         bench.produce("t", 0, "one", &format!("a\u{1}{value}\u{2}"));
     }
     let id = pull(&mut bench, "0");
-    assert_eq!(answered(&mut bench, id), (0, "5".to_owned(), 2));
+    assert_eq!(pull_result(&mut bench, id), (0, "5".to_owned(), 2));
     // Nothing is left for it; it waits, also for what it does not want.
     let id = pull(&mut bench, "4");
     bench.produce("t", 0, "none", "");
     bench.produce("t", 0, "less", "a\u{1}-1\u{2}");
     assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
     bench.produce("t", 0, "more", "a\u{1}2\u{2}");
-    assert_eq!(answered(&mut bench, id), (0, "8".to_owned(), 1));
+    assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
     // At the end of its time it is told how far it is.
     let id = pull(&mut bench, "4");
-    assert_eq!(answered(&mut bench, id), (0, "8".to_owned(), 1));
+    assert_eq!(pull_result(&mut bench, id), (0, "8".to_owned(), 1));
     let id = pull(&mut bench, "8");
     bench.produce("t", 0, "none", "");
     bench.pass(14_999);
     assert_eq!(bench.answer(id), None);
     bench.pass(1);
-    assert_eq!(answered(&mut bench, id), (20, "9".to_owned(), 0));
+    assert_eq!(pull_result(&mut bench, id), (20, "9".to_owned(), 0));
 }
 
 #[test]
-fn a_pull_by_properties_passes_over_a_limited_number_of_messages() {
-    let (mut bench, pull) = ready_to_filter("a = 'never'");
+fn an_sql_pull_skips_a_limited_number_of_messages() {
+    let (mut bench, pull) = bench_with_sql_filter("a = 'never'");
     let mut messages = BytesMut::new();
     for _ in 0..80 {
         batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
     }
     let fields = changed(send_fields("t", "0", ""), &[("m", "true")]);
-    for _ in 0..=sql::MESSAGES_MAX / 80 {
+    for _ in 0..=sql::SKIPPED_MESSAGES_MAX / 80 {
         let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
         assert_eq!(bench.answer(id).unwrap().code, 0);
     }
     let id = pull(&mut bench, "0");
-    assert_eq!(answered(&mut bench, id), (20, sql::MESSAGES_MAX.to_string(), 0));
+    assert_eq!(pull_result(&mut bench, id), (20, sql::SKIPPED_MESSAGES_MAX.to_string(), 0));
 }
 
 #[test]
 fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
-    let (mut bench, pull) = ready_to_filter("a >");
+    let (mut bench, pull) = bench_with_sql_filter("a >");
     bench.produce("t", 0, "one", "a\u{1}5\u{2}");
     let id = pull(&mut bench, "0");
     let (code, remark, _) = shown(&bench.answer(id).unwrap());
     assert!(code == 27 && remark.contains("at the end of the expression"), "{code} {remark}");
     let mut check = |changes: &[(&str, &str)], code: i32| {
-        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
-        assert_eq!(answer.code, code, "{changes:?} {:?}", answer.remark);
+        let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
+        assert_eq!(response.code, code, "{changes:?} {:?}", response.remark);
     };
     check(&[("expressionType", "SQL92"), ("subscription", "a = 5")], 0);
     check(&[("expressionType", "SQL92"), ("subscription", "a = 6")], 20);
@@ -228,27 +228,27 @@ fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
     // Its expression comes with the next heartbeat.
     bench.pass(1_000);
     let changes = [("expressionType", "SQL92"), ("subVersion", "2")];
-    let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
-    assert_eq!(answer.code, 25, "{:?}", answer.remark);
+    let response = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+    assert_eq!(response.code, 25, "{:?}", response.remark);
 }
 
 #[test]
-fn a_moved_group_learns_with_its_waiting_pull() {
-    let mut bench = ready();
+fn an_offset_reset_is_returned_to_a_held_pull() {
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "one", "");
     let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "2"), ""));
     let fields =
         [("topic", "t"), ("group", "g"), ("queueId", "0"), ("offset", "0"), ("timestamp", "-1"), ("isForce", "true")];
     assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &fields, "").code, 0);
-    let answer = bench.answer(id).unwrap();
-    assert_eq!((answer.code, answer.ext.get("nextBeginOffset")), (21, Some("0")));
+    let response = bench.answer(id).unwrap();
+    assert_eq!((response.code, response.ext.get("nextBeginOffset")), (21, Some("0")));
     let commit = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")];
     assert_eq!(bench.ask(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits count again");
 }
 
 #[test]
-fn a_deleted_topic_answers_its_pulls() {
-    let mut bench = ready();
+fn deleting_a_topic_releases_its_held_pulls() {
+    let mut bench = bench_with_consumer();
     let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "0", "2"), ""));
     assert_eq!(bench.answer(id), None);
     assert_eq!(bench.ask(DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "").code, 0);
@@ -256,13 +256,13 @@ fn a_deleted_topic_answers_its_pulls() {
 }
 
 #[test]
-fn offsets_are_committed_and_asked_for() {
-    let mut bench = ready();
+fn offsets_are_committed_and_queried() {
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "one", "");
     let queue = |group, topic| [("consumerGroup", group), ("topic", topic), ("queueId", "0")];
     let mut check = |code: i32, fields: &[(&str, &str)], expected: (i32, Option<&str>)| {
-        let answer = bench.ask(code, fields, "");
-        assert_eq!((answer.code, answer.ext.get("offset")), expected, "{code} {fields:?} {:?}", answer.remark);
+        let response = bench.ask(code, fields, "");
+        assert_eq!((response.code, response.ext.get("offset")), expected, "{code} {fields:?} {:?}", response.remark);
     };
     check(QUERY_CONSUMER_OFFSET, &queue("g", "t"), (0, Some("0")));
     check(QUERY_CONSUMER_OFFSET, &[&queue("g", "t")[..], &[("setZeroIfNotFound", "false")]].concat(), (22, None));
@@ -275,15 +275,15 @@ fn offsets_are_committed_and_asked_for() {
 }
 
 #[test]
-fn a_new_group_gets_what_a_topic_holds_however_old_it_is() {
+fn a_new_group_starts_at_offset_zero_even_for_cold_messages() {
     // Nothing but the newest message is close at hand.
     let mut bench = Bench::with("accessMessageInMemoryMaxRatio = 0");
     bench.create_topic("t");
     (0..3).for_each(|_| drop(bench.produce("t", 0, "old", "")));
     let mut position = |queue: &str| {
         let fields = [("consumerGroup", "new"), ("topic", "t"), ("queueId", queue)];
-        let answer = bench.ask(QUERY_CONSUMER_OFFSET, &fields, "");
-        (answer.code, answer.ext.get("offset").map(str::to_owned))
+        let response = bench.ask(QUERY_CONSUMER_OFFSET, &fields, "");
+        (response.code, response.ext.get("offset").map(str::to_owned))
     };
     assert_eq!(position("0"), (0, Some("0".to_owned())));
     // Whose first message may come before the client has asked where the end is.
@@ -292,16 +292,16 @@ fn a_new_group_gets_what_a_topic_holds_however_old_it_is() {
 }
 
 #[test]
-fn a_pull_commits_on_the_way() {
-    let mut bench = ready();
+fn a_pull_can_commit_an_offset() {
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "one", "");
     pull(&mut bench, "0", "1");
     assert_eq!(bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
 }
 
 #[test]
-fn messages_are_found_by_place_key_and_time() {
-    let mut bench = ready();
+fn messages_are_found_by_offset_key_and_time() {
+    let mut bench = bench_with_consumer();
     bench.produce("t", 0, "one", "KEYS\u{1}k1 k2\u{2}");
     bench.pass(1_000);
     bench.produce("t", 0, "two", "KEYS\u{1}k2\u{2}");

@@ -2,7 +2,7 @@
 
 use crate::broker::admin::handler::cleanup::{clean, clean_unused_topics};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
-use crate::broker::engine::action::{Action, Cleaning};
+use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::replication::handler::admin::exchange_ha_info;
@@ -37,7 +37,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CHANGES_PENDING_WORK.contains(&command.code) {
-            pop::handler::admin::expect(self, to)?;
+            pop::handler::admin::expect_response(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
@@ -48,35 +48,35 @@ impl Core {
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
             request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => consumer_status(&self.clients, to, command, actions),
             request::CONSUME_MESSAGE_DIRECTLY => {
-                consume_directly(&self.catalogue, &self.clients, &self.turn, to, command, actions)
+                consume_directly(&self.metadata, &self.clients, &self.turn, to, command, actions)
             }
             request::QUERY_ASSIGNMENT => {
-                let share = assignment::share(&self.clients, &self.consumption, &self.turn, command)?;
-                actions.push(Action::Assign { to, share });
-                Ok(Outcome::Later)
+                let assignment = assignment::query_assignment(&self.clients, &self.consumption, &self.turn, command)?;
+                actions.push(Action::QueryAssignment { to, assignment });
+                Ok(Outcome::Deferred)
             }
-            request::GET_BROKER_HA_STATUS => Ok(self.leadership.ha_status(&self.turn).into()),
+            request::GET_BROKER_HA_STATUS => Ok(self.ha.ha_status(&self.turn).into()),
             request::EXCHANGE_BROKER_HA_INFO => {
-                Ok(exchange_ha_info(&mut self.leadership, &mut self.answers, &self.turn, command, actions)?.into())
+                Ok(exchange_ha_info(&mut self.ha, &mut self.responses, &self.turn, command, actions)?.into())
             }
             request::RESET_MASTER_FLUSH_OFFSET => {
-                Ok(self.leadership.reset_master_flush_offset(&self.turn, command)?.into())
+                Ok(self.ha.reset_master_flush_offset(&self.turn, command)?.into())
             }
-            request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.leadership.role_changed().into()),
-            request::GET_BROKER_EPOCH_CACHE => Ok(self.leadership.epoch_cache(&self.turn).into()),
-            request::GET_BROKER_CONFIG => Ok(self.show_config().into()),
-            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(clean(&self.turn, Cleaning::Queues, actions)),
-            request::DELETE_EXPIRED_COMMITLOG => Ok(clean(&self.turn, Cleaning::Log, actions)),
+            request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
+            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.turn).into()),
+            request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
+            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(clean(&self.turn, CleanupTarget::Queues, actions)),
+            request::DELETE_EXPIRED_COMMITLOG => Ok(clean(&self.turn, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
-                Ok(clean_unused_topics(&self.catalogue, &mut self.stats, &self.turn, actions))
+                Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.turn, actions))
             }
-            _ => self.change_or_tell(command),
+            _ => self.dispatch_metadata_or_query(command),
         }
     }
 
     /// What changes tables and nothing else, or only tells.
-    fn change_or_tell(&mut self, command: &Command) -> Result<Outcome, Error> {
-        let Core { turn, catalogue, clients, consumption, schedule, stats, .. } = self;
+    fn dispatch_metadata_or_query(&mut self, command: &Command) -> Result<Outcome, Error> {
+        let Core { turn, metadata: catalogue, clients, consumption, schedule, stats, .. } = self;
         Ok(match command.code {
             request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(catalogue, turn, command)?.into(),
             request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(catalogue, turn, command)?.into(),
@@ -99,7 +99,7 @@ impl Core {
                 stats::consume_stats(catalogue, clients, consumption, stats, turn, command)?.into()
             }
             request::GET_BROKER_CONSUME_STATS => {
-                stats::consume_stats_of_all(catalogue, clients, consumption, stats, turn, command)?.into()
+                stats::broker_consume_stats(catalogue, clients, consumption, stats, turn, command)?.into()
             }
             request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(catalogue, consumption, turn, command)?.into(),
             request::GET_CONSUMER_CONNECTION_LIST => stats::consumer_connection(clients, command)?.into(),
@@ -110,11 +110,11 @@ impl Core {
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
             request::GET_ALL_CONSUMER_OFFSET => broker_config::all_consumer_offsets(consumption).into(),
             request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
-            request::GET_ALL_MESSAGE_REQUEST_MODE => super::ok_json(consumption.modes.table()).into(),
+            request::GET_ALL_MESSAGE_REQUEST_MODE => super::ok_json(consumption.request_modes.table()).into(),
             request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(catalogue, consumption, turn, command)?.into(),
             request::GET_TIMER_CHECK_POINT => handler::checkpoint(turn).into(),
             request::GET_TIMER_METRICS => handler::metrics(catalogue, turn).into(),
-            code => return Err(crate::broker::requests::unsupported::refusal(code)),
+            code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),
         })
     }
 }

@@ -7,7 +7,7 @@ use crate::protocol::command::Command;
 use crate::protocol::json;
 
 /// The body of a request, in Java's JSON.
-pub(in crate::broker) fn body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
+pub(in crate::broker) fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     json::from_java(&command.body.to_bytes())
         .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })
 }

@@ -8,27 +8,27 @@
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
-use crate::protocol::requests::Needs;
+use crate::protocol::requests::Requirement;
 
 /// Refuses what would make this broker another than the master that it copies.
-pub(super) fn check_slave(turn: &Turn, code: i32, needs: Needs) -> Result<(), Error> {
+pub(super) fn check_slave(turn: &Turn, code: i32, requirements: Requirement) -> Result<(), Error> {
     if !turn.is_slave() {
         return Ok(());
     }
     let broker = || turn.identity.name.clone();
-    match needs {
-        Needs::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
-            Err(Error::SlaveDoesNotSettle { broker: broker() })
+    match requirements {
+        Requirement::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
+            Err(Error::MasterOnlyOperation { broker: broker() })
         }
-        Needs::Write => Err(Error::SlaveNotWritable { broker: broker() }),
-        Needs::Read if !turn.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
-        Needs::Tables => {
+        Requirement::Write => Err(Error::SlaveNotWritable { broker: broker() }),
+        Requirement::Read if !turn.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
+        Requirement::Tables => {
             let reason = "Can't modify topic or subscription group from slave broker, please execute it from master \
                           broker."
                 .to_owned();
             Err(Error::Failed { reason })
         }
-        Needs::Rewind => Err(Error::Failed { reason: "Can not reset offset in slave broker".to_owned() }),
+        Requirement::Rewind => Err(Error::Failed { reason: "Can not reset offset in slave broker".to_owned() }),
         _ => Ok(()),
     }
 }

@@ -8,17 +8,17 @@ use crate::protocol::body::timer::TimerCheckpoint;
 use crate::protocol::codes::request;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::{json, lite, topic_name};
-use crate::store::Patience;
+use crate::store::ReadMode;
 
 /// Names in one line of the log.
-const NAMED_MAX: usize = 10;
+const LISTED_NAMES_MAX: usize = 10;
 /// Where Java keeps static topics.
-const MAPPINGS: &str = "topicQueueMapping.json";
+const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
 /// Java's wheel takes a timer in sooner than this, unless it leaves timers to RocksDB.
 const WHEEL_LAG_MILLIS: i64 = 10_000;
 
 /// Folders of a store that are a RocksDB only when Java was told so, with what that means. `rocksdbstore` is always one.
-const DATABASES: [(&[&str], &str); 3] = [
+const ROCKSDB_DIRS: [(&[&str], &str); 3] = [
     (
         &["consumequeue", "consumequeue_rocksdb"],
         "consume queues in RocksDB, which are not read: queues are made of the commit log, and one whose messages have all expired \
@@ -37,7 +37,7 @@ const DATABASES: [(&[&str], &str); 3] = [
 ];
 
 /// The refusal of a code that has no handler.
-pub(crate) fn refusal(code: i32) -> Error {
+pub(crate) fn unsupported_code_error(code: i32) -> Error {
     let why = match code {
         request::UPDATE_AND_CREATE_STATIC_TOPIC => "static topics are left out; make an ordinary one with updateTopic",
         request::UPDATE_COLD_DATA_FLOW_CTR_CONFIG
@@ -52,25 +52,25 @@ pub(crate) fn refusal(code: i32) -> Error {
         | request::POP_ROLLBACK => "RocksDB engines are left out; everything is kept in Java's default files",
         _ => return Error::CodeUnknown { code },
     };
-    Error::LeftOut { code, why }
+    Error::Unsupported { code, why }
 }
 
 /// A sentence for each kind of such data in a store: what it is, what that means, what to do, and where it was found.
-pub(crate) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
+pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
     let store = &turn.config.store;
-    let with = |name: &str, value: &str| {
-        let such = topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
-        such.map(|(topic, _)| topic.to_string()).collect()
+    let topics_with_attribute = |name: &str, value: &str| {
+        let matching = topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
+        matching.map(|(topic, _)| topic.to_string()).collect()
     };
-    let holding = |is_such: fn(&str) -> bool| {
-        let holds = |topic: &str| {
+    let non_empty_topics = |predicate: fn(&str) -> bool| {
+        let has_messages = |topic: &str| {
             let range = turn.view.queue_range(topic, QueueId(0));
             range.min < range.max
         };
-        turn.view.topics().iter().filter(|topic| is_such(topic) && holds(topic)).map(ToString::to_string).collect()
+        turn.view.topics().iter().filter(|topic| predicate(topic) && has_messages(topic)).map(ToString::to_string).collect()
     };
     let mappings =
-        disk.exists(&store.config_dir().join(MAPPINGS)).then(|| disk.read(&store.config_dir().join(MAPPINGS)).ok());
+        disk.exists(&store.config_dir().join(STATIC_TOPICS_FILE)).then(|| disk.read(&store.config_dir().join(STATIC_TOPICS_FILE)).ok());
     let mut found: Vec<(Vec<String>, &str)> = vec![
         (
             mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
@@ -78,20 +78,20 @@ pub(crate) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<Str
              them at Java, and make them anew with updateTopic",
         ),
         (
-            with("cleanup.policy", "COMPACTION"),
+            topics_with_attribute("cleanup.policy", "COMPACTION"),
             "compaction topics, which are served as ordinary ones: their messages expire, and what is only in compaction/ is not read. \
              Keep these topics at a Java broker",
         ),
         (
-            with("queue.type", "BatchCQ"),
+            topics_with_attribute("queue.type", "BatchCQ"),
             "topics with batch queues, of which batchconsumequeue/ is not read. Let consumers finish them at Java, and make them anew",
         ),
         (
-            holding(|topic| topic == topic_name::ROCKSDB_TRANSACTION_HALF),
+            non_empty_topics(|topic| topic == topic_name::ROCKSDB_TRANSACTION_HALF),
             "half messages of the RocksDB engine, about which no producer is asked. Let Java end those that are open",
         ),
         (
-            timers_beside_wheel(disk, turn)
+            first_timer_outside_wheel(disk, turn)
                 .map(|from| format!("{} from {from}", topic_name::WHEEL_TIMER))
                 .into_iter()
                 .collect(),
@@ -99,30 +99,30 @@ pub(crate) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<Str
              again. To avoid that at other brokers, move them when retention has taken those timers (mqadmin switchTimerEngine ends new ones)",
         ),
         (
-            holding(|topic| topic_name::is_lmq(topic) && lite::split(topic).is_none()),
+            non_empty_topics(|topic| topic_name::is_lmq(topic) && lite::split(topic).is_none()),
             "light message queues that are no lite topics, and are not served. Consume their messages from the topics they were sent to",
         ),
     ];
-    for (folders, meaning) in DATABASES {
-        let databases = folders.iter().filter(|folder| disk.exists(&store.root.join(folder).join("IDENTITY")));
-        found.push((databases.map(|folder| format!("{folder}/")).collect(), meaning));
+    for (dirs, meaning) in ROCKSDB_DIRS {
+        let databases = dirs.iter().filter(|dir| disk.exists(&store.root.join(dir).join("IDENTITY")));
+        found.push((databases.map(|dir| format!("{dir}/")).collect(), meaning));
     }
-    let sentence = |(names, meaning): (Vec<String>, &str)| {
-        let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
-        format!("this store holds {meaning} ({}{more})", names[..names.len().min(NAMED_MAX)].join(", "))
+    let format_warning = |(names, meaning): (Vec<String>, &str)| {
+        let more = if names.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
+        format!("this store holds {meaning} ({}{more})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
     };
-    found.into_iter().filter(|(names, _)| !names.is_empty()).map(sentence).collect()
+    found.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }
 
 /// The first timer that Java's wheel has left lying while its time went on.
-fn timers_beside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
+fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
     let range =
         Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
     let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
     // A checkpoint of ours goes on behind Java's numbers.
     let (java, _) = TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
     let first = QueueOffset(java.master_queue_offset).max(range.min);
-    let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, Patience::MayBlock).ok()??;
+    let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, ReadMode::Blocking).ok()??;
     (java.last_read.since(stored) > WHEEL_LAG_MILLIS).then_some(first)
 }
 
@@ -140,7 +140,7 @@ mod tests {
     use crate::protocol::body::topic::TopicConfig;
 
     #[test]
-    fn requests_are_refused_by_name() {
+    fn unsupported_requests_are_rejected_with_the_feature_name() {
         let mut bench = Bench::new();
         let codes = [
             (request::UPDATE_AND_CREATE_STATIC_TOPIC, "static topics"),
@@ -148,48 +148,48 @@ mod tests {
             (request::SWITCH_TIMER_ENGINE, "RocksDB"),
         ];
         for (code, name) in codes {
-            let answer = bench.ask(code, &[], "");
-            assert!(answer.code == 3 && answer.remark.unwrap().contains(name), "{name}");
+            let response = bench.ask(code, &[], "");
+            assert!(response.code == 3 && response.remark.unwrap().contains(name), "{name}");
         }
     }
 
     #[test]
-    fn timers_that_java_has_left_to_rocksdb_are_named() {
+    fn warns_about_timers_stored_in_rocksdb() {
         let mut bench = Bench::new();
         bench.create_topic("t");
         assert_eq!(bench.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
         let core = &bench.machine.core;
         std::fs::create_dir_all(core.turn.config.store.config_dir()).unwrap();
-        let said = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, later)| {
+        let warnings = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, later)| {
             let java =
                 TimerCheckpoint { master_queue_offset, last_read: bench.now.wall.plus(later), ..Default::default() };
             std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java.encode()).unwrap();
-            in_store(&SystemDisk, &core.catalogue.topics, &core.turn).concat().contains("timerRocksDBEnable")
+            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn).concat().contains("timerRocksDBEnable")
         });
-        assert_eq!(said, [true, false, false]);
+        assert_eq!(warnings, [true, false, false]);
     }
 
     #[test]
-    fn what_a_store_holds_is_named() {
+    fn warns_about_each_kind_of_unsupported_data() {
         let mut bench = Bench::new();
         let core = &mut bench.machine.core;
-        let leave = |file: &str, content: &str| {
+        let write_file = |file: &str, content: &str| {
             let path = core.turn.config.store.root.join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, content).unwrap();
         };
-        leave("rocksdbstore/IDENTITY", "");
-        leave("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{}}"#);
-        assert_eq!(in_store(&SystemDisk, &core.catalogue.topics, &core.turn), [""; 0], "what every Java store has");
-        leave("kvStore/IDENTITY", "");
-        leave("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{"fixed":{"hostedQueues":{0:[]}}}}"#);
+        write_file("rocksdbstore/IDENTITY", "");
+        write_file("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{}}"#);
+        assert_eq!(unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn), [""; 0], "what every Java store has");
+        write_file("kvStore/IDENTITY", "");
+        write_file("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{"fixed":{"hostedQueues":{0:[]}}}}"#);
         let attributes = [("cleanup.policy".to_owned(), "COMPACTION".to_owned())].into();
-        core.catalogue
+        core.metadata
             .topics
             .put(bench.now.wall, TopicConfig { topic_name: "state".to_owned(), attributes, ..TopicConfig::default() });
-        let said = in_store(&SystemDisk, &core.catalogue.topics, &core.turn);
+        let warnings = unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn);
         let ends: Vec<_> =
-            said.iter().map(|line| (line.split(' ').nth(3).unwrap(), line.rsplit(' ').next().unwrap())).collect();
+            warnings.iter().map(|line| (line.split(' ').nth(3).unwrap(), line.rsplit(' ').next().unwrap())).collect();
         assert_eq!(ends, [("static", "(fixed)"), ("compaction", "(state)"), ("popped", "(kvStore/)")]);
     }
 }

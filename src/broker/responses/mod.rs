@@ -18,89 +18,89 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use super::metadata::broker_config_file::ConfigFileWrites;
 use super::metadata::persistence::{ConfigFile, Persistence};
 use crate::broker::engine::request::RequestId;
-use slave_sync_waiters::Copies;
-use waiters::{Goal, Waiters};
+use slave_sync_waiters::SlaveSyncWaiters;
+use waiters::{Durability, DurabilityWaiters};
 
 /// An answer that waits for its message to be flushed.
 #[derive(Debug)]
-pub struct Stored {
+pub struct AwaitingDurability {
     /// Who waits.
     pub to: RequestId,
     /// The answer when all is well.
     pub response: Command,
     /// When its message was appended.
-    pub since: Moment,
-    /// Of [`After::Noted`].
-    pub is_note: bool,
+    pub appended_at: Moment,
+    /// Of [`ResponseGate::BestEffort`].
+    pub is_best_effort: bool,
 }
 
 /// An answer, and what it waits for.
 #[derive(Debug)]
-pub struct Answer {
+pub struct GatedResponse {
     /// What is said when all is well.
     pub response: Command,
     /// After what.
-    pub after: After,
+    pub gate: ResponseGate,
 }
 
 /// What an answer promises, and therefore waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum After {
+pub enum ResponseGate {
     /// Nothing.
-    Nothing,
+    Immediate,
     /// Its messages are in the log before `end`.
     Stored {
         /// How safe they are to be.
-        goal: Goal,
+        durability: Durability,
         /// Their end.
         end: PhysicalOffset,
     },
     /// What a consumer has got or finished is in the log before `end`. It is a success also when the sync or the slaves are late: the consumer
     /// could do nothing about that, and would lose an attempt.
-    Noted {
+    BestEffort {
         /// How safe it is to be.
-        goal: Goal,
+        durability: Durability,
         /// Its end.
         end: PhysicalOffset,
     },
     /// A table has changed.
-    Changed(ConfigFile),
+    MetadataChanged(ConfigFile),
 }
 
-impl Answer {
+impl GatedResponse {
     /// To a change of a table.
     #[must_use]
-    pub fn changed(file: ConfigFile, response: Command) -> Answer {
-        Answer { response, after: After::Changed(file) }
+    pub fn after_metadata_change(file: ConfigFile, response: Command) -> GatedResponse {
+        GatedResponse { response, gate: ResponseGate::MetadataChanged(file) }
     }
 }
 
 /// One that waits for nothing.
-impl From<Command> for Answer {
-    fn from(response: Command) -> Answer {
-        Answer { response, after: After::Nothing }
+impl From<Command> for GatedResponse {
+    fn from(response: Command) -> GatedResponse {
+        GatedResponse { response, gate: ResponseGate::Immediate }
     }
 }
 
 /// What an answer is about, because of which it waits for tables to be safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum ChangeKind {
     /// A change of this table itself.
-    Table(ConfigFile),
+    Metadata(ConfigFile),
     /// A message, which may have created its topic.
     Message,
 }
 
 /// An answer that waits for slaves to have a topic or group.
-pub type Unconfirmed = (RequestId, Change, Command);
+pub type AwaitingSlaveSync = (RequestId, ChangeKind, Command);
 
 /// All who wait.
 #[derive(Debug)]
-pub struct Answers {
+pub struct PendingResponses {
     /// For a place in the log to be synced, copied or committed.
-    pub waiters: Waiters<Stored>,
+    pub waiters: DurabilityWaiters<AwaitingDurability>,
     /// For slaves to have the tables.
-    pub copies: Copies<RequestId, Unconfirmed>,
+    pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
     /// For a table to be in its file.
     pub files: Persistence,
     /// For the broker's own properties file.

@@ -16,9 +16,9 @@ use crate::protocol::ids::{BrokerId, Moment};
 /// Watches that may wait; a further one is answered at once.
 const WATCHES_MAX: usize = 64;
 /// Offsets change all the time: a slave is told of them at most this often.
-const OFFSETS_EVERY_MILLIS: i64 = 100;
+const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
 /// A slave that was not heard of for this long is waited for no more; it asks again every 10 s at the latest.
-const ATTACHED_MILLIS: i64 = 15_000;
+const SLAVE_EXPIRY_MILLIS: i64 = 15_000;
 
 /// How often each table has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,98 +45,98 @@ struct Watch<K> {
     key: K,
     slave: BrokerId,
     seen: Revisions,
-    until: Moment,
+    deadline: Moment,
 }
 
 #[derive(Debug)]
-struct Slave {
-    has: Revisions,
-    heard: Moment,
+struct SlaveProgress {
+    revisions: Revisions,
+    last_contact: Moment,
     /// When it was last told of a change.
-    told: Moment,
+    last_notified: Moment,
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct SyncWaiter<T> {
     revisions: Revisions,
     slaves: usize,
-    until: Moment,
-    waiting: T,
+    deadline: Moment,
+    response: T,
 }
 
 /// The watches of slaves, and whoever waits for what they copy. `K` names a watch, `T` is an answer that waits.
 #[derive(Debug)]
-pub struct Copies<K, T> {
+pub struct SlaveSyncWaiters<K, T> {
     watches: Vec<Watch<K>>,
-    slaves: BTreeMap<BrokerId, Slave>,
-    waiting: Vec<Waiting<T>>,
+    slaves: BTreeMap<BrokerId, SlaveProgress>,
+    waiters: Vec<SyncWaiter<T>>,
     /// Under a Controller: the slaves that may be elected. No others are waited for.
-    counted: Option<Vec<BrokerId>>,
+    eligible: Option<Vec<BrokerId>>,
 }
 
-impl<K, T> Default for Copies<K, T> {
+impl<K, T> Default for SlaveSyncWaiters<K, T> {
     fn default() -> Self {
-        Copies { watches: Vec::new(), slaves: BTreeMap::new(), waiting: Vec::new(), counted: None }
+        SlaveSyncWaiters { watches: Vec::new(), slaves: BTreeMap::new(), waiters: Vec::new(), eligible: None }
     }
 }
 
-impl<K: Copy, T> Copies<K, T> {
+impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// A slave has these tables and wants to know when there are others; `false` when it is to be answered at once.
-    pub fn watch(&mut self, now: Moment, key: K, slave: BrokerId, has: Revisions, until: Moment) -> bool {
-        let known = self.slaves.entry(slave).or_insert(Slave { has, heard: now, told: Moment(i64::MIN) });
-        (known.has, known.heard) = (has, now);
+    pub fn watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
+        let known = self.slaves.entry(slave).or_insert(SlaveProgress { revisions, last_contact: now, last_notified: Moment(i64::MIN) });
+        (known.revisions, known.last_contact) = (revisions, now);
         if self.watches.len() >= WATCHES_MAX {
             return false;
         }
-        self.watches.push(Watch { key, slave, seen: has, until });
+        self.watches.push(Watch { key, slave, seen: revisions, deadline });
         true
     }
 
     /// The watches to answer, because of a change or because they have waited long enough.
-    pub fn due(&mut self, now: Moment, current: Revisions) -> Vec<K> {
+    pub fn take_due_watches(&mut self, now: Moment, current: Revisions) -> Vec<K> {
         let mut due = Vec::new();
         let slaves = &mut self.slaves;
         self.watches.retain(|watch| {
             let Some(slave) = slaves.get_mut(&watch.slave) else { return false };
             let urgent = (watch.seen.topics, watch.seen.groups) != (current.topics, current.groups);
-            let changed = watch.seen != current && now >= slave.told.plus(OFFSETS_EVERY_MILLIS);
+            let changed = watch.seen != current && now >= slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS);
             if urgent || changed {
-                slave.told = now;
+                slave.last_notified = now;
             }
-            let answered = urgent || changed || now >= watch.until;
-            if answered {
+            let is_due = urgent || changed || now >= watch.deadline;
+            if is_due {
                 due.push(watch.key);
             }
-            !answered
+            !is_due
         });
         due
     }
 
     /// Whether so many slaves have these topics and groups; slaves that are not there are not counted on.
     #[must_use]
-    pub fn are_made(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
+    pub fn is_synced(&self, now: Moment, slaves: usize, revisions: Revisions) -> bool {
         if slaves == 0 {
             return true;
         }
 
-        let (mut count, mut have) = (0, 0);
-        for slave in self.attached(now) {
+        let (mut count, mut synced) = (0, 0);
+        for slave in self.active_slaves(now) {
             count += 1;
-            have += usize::from(slave.has.covers(revisions));
+            synced += usize::from(slave.revisions.covers(revisions));
         }
-        have >= slaves.min(count)
+        synced >= slaves.min(count)
     }
 
-    fn attached(&self, now: Moment) -> impl Iterator<Item = &Slave> {
-        let counted = self.slaves.iter().filter(|(id, _)| self.counted.as_ref().is_none_or(|ids| ids.contains(id)));
-        counted.map(|(_, slave)| slave).filter(move |slave| now.since(slave.heard) < ATTACHED_MILLIS)
+    fn active_slaves(&self, now: Moment) -> impl Iterator<Item = &SlaveProgress> {
+        let eligible = self.slaves.iter().filter(|(id, _)| self.eligible.as_ref().is_none_or(|ids| ids.contains(id)));
+        eligible.map(|(_, slave)| slave).filter(move |slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS)
     }
 
     /// From now on only these slaves are waited for.
-    pub fn count_only(&mut self, slaves: impl Iterator<Item = BrokerId>) {
-        let counted = self.counted.get_or_insert_default();
-        counted.clear();
-        counted.extend(slaves);
+    pub fn set_eligible_slaves(&mut self, slaves: impl Iterator<Item = BrokerId>) {
+        let eligible = self.eligible.get_or_insert_default();
+        eligible.clear();
+        eligible.extend(slaves);
     }
 
     /// A slave of ours is about to watch: until then it counts as one that has nothing.
@@ -144,60 +144,60 @@ impl<K: Copy, T> Copies<K, T> {
         if self.slaves.len() < WATCHES_MAX {
             self.slaves
                 .entry(slave)
-                .or_insert(Slave { has: Revisions::default(), heard: now, told: Moment(i64::MIN) })
-                .heard = now;
+                .or_insert(SlaveProgress { revisions: Revisions::default(), last_contact: now, last_notified: Moment(i64::MIN) })
+                .last_contact = now;
         }
     }
 
     /// Whether a slave is known not to have these topics and groups.
     #[must_use]
-    pub fn lacks(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
+    pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves
             .get(&slave)
-            .is_some_and(|slave| now.since(slave.heard) < ATTACHED_MILLIS && !slave.has.covers(revisions))
+            .is_some_and(|slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.covers(revisions))
     }
 
     /// The master is none any more: the answers that have waited in vain.
     pub fn abandon(&mut self) -> Vec<T> {
-        self.counted = Some(Vec::new());
-        std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.waiting).collect()
+        self.eligible = Some(Vec::new());
+        std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect()
     }
 
     /// An answer that waits until so many slaves have these topics and groups.
-    pub fn wait(&mut self, slaves: usize, revisions: Revisions, until: Moment, waiting: T) {
-        self.waiting.push(Waiting { revisions, slaves, until, waiting });
+    pub fn wait(&mut self, slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
+        self.waiters.push(SyncWaiter { revisions, slaves, deadline, response: waiting });
     }
 
     /// The answers that have waited enough, each with whether the slaves have what it waited for.
-    pub fn made(&mut self, now: Moment) -> Vec<(bool, T)> {
-        let (mut made, mut left) = (Vec::new(), Vec::new());
-        for waiting in std::mem::take(&mut self.waiting) {
-            let is_made = self.are_made(now, waiting.slaves, waiting.revisions);
-            if is_made || now >= waiting.until {
-                made.push((is_made, waiting.waiting));
+    pub fn take_completed(&mut self, now: Moment) -> Vec<(bool, T)> {
+        let (mut completed, mut remaining) = (Vec::new(), Vec::new());
+        for waiting in std::mem::take(&mut self.waiters) {
+            let is_synced = self.is_synced(now, waiting.slaves, waiting.revisions);
+            if is_synced || now >= waiting.deadline {
+                completed.push((is_synced, waiting.response));
             } else {
-                left.push(waiting);
+                remaining.push(waiting);
             }
         }
-        self.waiting = left;
-        made
+        self.waiters = remaining;
+        completed
     }
 
     /// All that wait, when the broker stops: watches and answers.
     pub fn drain(&mut self) -> (Vec<K>, Vec<T>) {
         let watches = std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect();
-        (watches, std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.waiting).collect())
+        (watches, std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect())
     }
 
     /// When there is something to do without any event.
     #[must_use]
     pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
         let watch = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
-            Some(slave) if watch.seen != current => slave.told.plus(OFFSETS_EVERY_MILLIS).min(watch.until),
-            _ => watch.until,
+            Some(slave) if watch.seen != current => slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline),
+            _ => watch.deadline,
         };
         let watches = self.watches.iter().map(watch);
-        watches.chain(self.waiting.iter().map(|waiting| waiting.until)).min()
+        watches.chain(self.waiters.iter().map(|waiting| waiting.deadline)).min()
     }
 }
 
@@ -205,47 +205,47 @@ impl<K: Copy, T> Copies<K, T> {
 mod tests {
     use super::*;
 
-    fn has(topics: u64, consumer_offsets: u64) -> Revisions {
+    fn revisions_at(topics: u64, consumer_offsets: u64) -> Revisions {
         Revisions { topics, consumer_offsets, ..Revisions::default() }
     }
 
     #[test]
-    fn topics_are_told_at_once_and_offsets_not_too_often() {
-        let mut copies: Copies<u32, ()> = Copies::default();
+    fn topic_changes_notify_immediately_and_offset_changes_are_throttled() {
+        let mut waiters: SlaveSyncWaiters<u32, ()> = SlaveSyncWaiters::default();
         let mut now = Moment(0);
-        let mut check = |copies: &mut Copies<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
+        let mut check = |waiters: &mut SlaveSyncWaiters<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
             now = Moment(at);
-            assert_eq!(copies.due(now, current), expected);
+            assert_eq!(waiters.take_due_watches(now, current), expected);
         };
-        assert!(copies.watch(Moment(0), 1, BrokerId(1), has(1, 1), Moment(10_000)));
-        check(&mut copies, 5, has(1, 1), &[]);
-        check(&mut copies, 6, has(1, 2), &[1]);
-        copies.watch(Moment(7), 2, BrokerId(1), has(1, 2), Moment(10_007));
-        check(&mut copies, 8, has(1, 3), &[]);
-        assert_eq!(copies.next_deadline(has(1, 3)), Some(Moment(106)));
-        check(&mut copies, 106, has(1, 3), &[2]);
-        copies.watch(Moment(107), 3, BrokerId(1), has(1, 3), Moment(10_107));
-        check(&mut copies, 108, has(2, 3), &[3]);
-        copies.watch(Moment(109), 4, BrokerId(1), has(2, 3), Moment(10_109));
-        check(&mut copies, 10_109, has(2, 3), &[4]);
+        assert!(waiters.watch(Moment(0), 1, BrokerId(1), revisions_at(1, 1), Moment(10_000)));
+        check(&mut waiters, 5, revisions_at(1, 1), &[]);
+        check(&mut waiters, 6, revisions_at(1, 2), &[1]);
+        waiters.watch(Moment(7), 2, BrokerId(1), revisions_at(1, 2), Moment(10_007));
+        check(&mut waiters, 8, revisions_at(1, 3), &[]);
+        assert_eq!(waiters.next_deadline(revisions_at(1, 3)), Some(Moment(106)));
+        check(&mut waiters, 106, revisions_at(1, 3), &[2]);
+        waiters.watch(Moment(107), 3, BrokerId(1), revisions_at(1, 3), Moment(10_107));
+        check(&mut waiters, 108, revisions_at(2, 3), &[3]);
+        waiters.watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
+        check(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
     }
 
     #[test]
-    fn whoever_creates_a_topic_waits_for_the_slaves_that_are_there() {
-        let mut copies: Copies<u32, char> = Copies::default();
-        assert!(copies.are_made(Moment(0), 1, has(5, 0)), "nobody is there");
-        copies.watch(Moment(0), 1, BrokerId(1), has(4, 0), Moment(10_000));
-        copies.watch(Moment(0), 2, BrokerId(2), has(4, 0), Moment(10_000));
-        assert!(!copies.are_made(Moment(0), 1, has(5, 0)));
+    fn topic_creation_waits_only_for_active_slaves() {
+        let mut waiters: SlaveSyncWaiters<u32, char> = SlaveSyncWaiters::default();
+        assert!(waiters.is_synced(Moment(0), 1, revisions_at(5, 0)), "nobody is there");
+        waiters.watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
+        waiters.watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
+        assert!(!waiters.is_synced(Moment(0), 1, revisions_at(5, 0)));
         for (slaves, waiting) in [(1, 'a'), (2, 'b')] {
-            copies.wait(slaves, has(5, 0), Moment(3_000), waiting);
+            waiters.wait(slaves, revisions_at(5, 0), Moment(3_000), waiting);
         }
-        assert_eq!(copies.made(Moment(1)), []);
-        copies.watch(Moment(2), 3, BrokerId(2), has(5, 0), Moment(10_002));
-        assert_eq!(copies.made(Moment(2)), [(true, 'a')]);
-        assert_eq!(copies.made(Moment(3_000)), [(false, 'b')]);
+        assert_eq!(waiters.take_completed(Moment(1)), []);
+        waiters.watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));
+        assert_eq!(waiters.take_completed(Moment(2)), [(true, 'a')]);
+        assert_eq!(waiters.take_completed(Moment(3_000)), [(false, 'b')]);
         // The other one is away for too long.
-        assert!(!copies.are_made(Moment(14_999), 2, has(5, 0)));
-        assert!(copies.are_made(Moment(15_000), 2, has(5, 0)));
+        assert!(!waiters.is_synced(Moment(14_999), 2, revisions_at(5, 0)));
+        assert!(waiters.is_synced(Moment(15_000), 2, revisions_at(5, 0)));
     }
 }

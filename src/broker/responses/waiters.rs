@@ -16,7 +16,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// What a waiter waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Goal {
+pub struct Durability {
     /// Its bytes are on this broker's disk.
     pub flush: bool,
     /// So many followers hold its bytes.
@@ -25,11 +25,11 @@ pub struct Goal {
     pub commit: bool,
 }
 
-impl Goal {
+impl Durability {
     /// Whether there is nothing to wait for.
     #[must_use]
-    pub fn is_reached_at_once(self) -> bool {
-        self == Goal::default()
+    pub fn is_immediate(self) -> bool {
+        self == Durability::default()
     }
 }
 
@@ -46,7 +46,7 @@ pub struct Deadlines {
 
 /// What did not come in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Late {
+pub enum DurabilityTimeout {
     /// The sync.
     Flush,
     /// The followers; in Java their status is told when both are late.
@@ -59,50 +59,50 @@ pub enum Late {
 struct Waiter<T> {
     end: PhysicalOffset,
     deadlines: Deadlines,
-    waiting: T,
+    response: T,
 }
 
 #[derive(Debug)]
 struct Lane<T> {
     queue: VecDeque<Waiter<T>>,
     /// Up to where enough followers hold the log.
-    held: PhysicalOffset,
+    replicated: PhysicalOffset,
 }
 
 /// Whoever waits for its messages to be safe.
 #[derive(Debug)]
-pub struct Waiters<T> {
-    lanes: BTreeMap<Goal, Lane<T>>,
+pub struct DurabilityWaiters<T> {
+    lanes: BTreeMap<Durability, Lane<T>>,
     flushed: PhysicalOffset,
     committed: PhysicalOffset,
 }
 
-impl<T> Default for Waiters<T> {
+impl<T> Default for DurabilityWaiters<T> {
     fn default() -> Self {
-        Waiters { lanes: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
+        DurabilityWaiters { lanes: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
     }
 }
 
-impl<T> Waiters<T> {
+impl<T> DurabilityWaiters<T> {
     /// Waits for everything below `end`; `held` is up to where so many followers hold the log now.
-    pub fn push(&mut self, goal: Goal, end: PhysicalOffset, deadlines: Deadlines, held: PhysicalOffset, waiting: T) {
-        assert!(!goal.is_reached_at_once(), "whoever waits for nothing is answered");
-        let lane = self.lanes.entry(goal).or_insert_with(|| Lane { queue: VecDeque::new(), held });
-        lane.held = held;
+    pub fn push(&mut self, durability: Durability, end: PhysicalOffset, deadlines: Deadlines, replicated: PhysicalOffset, response: T) {
+        assert!(!durability.is_immediate(), "whoever waits for nothing is answered");
+        let lane = self.lanes.entry(durability).or_insert_with(|| Lane { queue: VecDeque::new(), replicated });
+        lane.replicated = replicated;
         assert!(lane.queue.back().is_none_or(|last| last.end <= end), "appends come in log order");
-        lane.queue.push_back(Waiter { end, deadlines, waiting });
+        lane.queue.push_back(Waiter { end, deadlines, response });
     }
 
     /// The log is flushed up to here; those who have waited for that.
     pub fn flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
         self.flushed = flushed;
-        self.reached()
+        self.take_satisfied()
     }
 
     /// The group has committed the log up to here; those who have waited for that.
     pub fn committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
         self.committed = committed;
-        self.reached()
+        self.take_satisfied()
     }
 
     /// Whether the group has committed everything below `end`.
@@ -112,75 +112,75 @@ impl<T> Waiters<T> {
     }
 
     /// Followers hold more, or less, than before: up to where so many of them do. Those who have waited for that.
-    pub fn held(&mut self, held_by: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
-        for (goal, lane) in &mut self.lanes {
-            lane.held = held_by(goal.replicas);
+    pub fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
+        for (durability, lane) in &mut self.lanes {
+            lane.replicated = replicated_offset(durability.replicas);
         }
-        self.reached()
+        self.take_satisfied()
     }
 
-    fn reached(&mut self) -> Vec<T> {
-        let mut reached = Vec::new();
-        for (goal, lane) in &mut self.lanes {
-            let mut safe = lane.held;
-            if goal.flush {
-                safe = safe.min(self.flushed);
+    fn take_satisfied(&mut self) -> Vec<T> {
+        let mut satisfied = Vec::new();
+        for (durability, lane) in &mut self.lanes {
+            let mut durable = lane.replicated;
+            if durability.flush {
+                durable = durable.min(self.flushed);
             }
-            if goal.commit {
-                safe = safe.min(self.committed);
+            if durability.commit {
+                durable = durable.min(self.committed);
             }
-            let ready = lane.queue.partition_point(|waiter| waiter.end <= safe);
-            reached.extend(lane.queue.drain(..ready).map(|waiter| waiter.waiting));
+            let ready = lane.queue.partition_point(|waiter| waiter.end <= durable);
+            satisfied.extend(lane.queue.drain(..ready).map(|waiter| waiter.response));
         }
-        reached
+        satisfied
     }
 
     /// Those whose deadline has passed, and what they missed.
     ///
     /// Deadlines are in queue order but for a wall clock that jumps back; then they are answered late, not lost.
-    pub fn expired(&mut self, now: Moment) -> Vec<(Late, T)> {
-        let mut late = Vec::new();
+    pub fn expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
+        let mut timed_out = Vec::new();
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
-            return late;
+            return timed_out;
         }
         let (flushed, committed) = (self.flushed, self.committed);
-        for (goal, lane) in &mut self.lanes {
-            let held = lane.held;
+        for (durability, lane) in &mut self.lanes {
+            let replicated = lane.replicated;
             let missed = |waiter: &Waiter<T>| {
-                if goal.commit && waiter.end > committed && now >= waiter.deadlines.commit {
-                    Some(Late::Commit)
-                } else if goal.replicas > 0 && waiter.end > held && now >= waiter.deadlines.replicas {
-                    Some(Late::Replicas)
-                } else if goal.flush && waiter.end > flushed && now >= waiter.deadlines.flush {
-                    Some(Late::Flush)
+                if durability.commit && waiter.end > committed && now >= waiter.deadlines.commit {
+                    Some(DurabilityTimeout::Commit)
+                } else if durability.replicas > 0 && waiter.end > replicated && now >= waiter.deadlines.replicas {
+                    Some(DurabilityTimeout::Replicas)
+                } else if durability.flush && waiter.end > flushed && now >= waiter.deadlines.flush {
+                    Some(DurabilityTimeout::Flush)
                 } else {
                     None
                 }
             };
             for waiter in std::mem::take(&mut lane.queue) {
                 match missed(&waiter) {
-                    Some(missed) => late.push((missed, waiter.waiting)),
+                    Some(missed) => timed_out.push((missed, waiter.response)),
                     None => lane.queue.push_back(waiter),
                 }
             }
         }
-        late
+        timed_out
     }
 
     /// All of them, when the store has failed or the broker stops.
     pub fn drain(&mut self) -> Vec<T> {
         let lanes = std::mem::take(&mut self.lanes);
-        lanes.into_values().flat_map(|lane| lane.queue).map(|waiter| waiter.waiting).collect()
+        lanes.into_values().flat_map(|lane| lane.queue).map(|waiter| waiter.response).collect()
     }
 
     /// When the next one has waited long enough.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        let deadlines = self.lanes.iter().flat_map(|(goal, lane)| {
+        let deadlines = self.lanes.iter().flat_map(|(durability, lane)| {
             let first_above = |offset| lane.queue.get(lane.queue.partition_point(|waiter| waiter.end <= offset));
-            let flush = if goal.flush { first_above(self.flushed) } else { None };
-            let replicas = if goal.replicas > 0 { first_above(lane.held) } else { None };
-            let commit = if goal.commit { first_above(self.committed) } else { None };
+            let flush = if durability.flush { first_above(self.flushed) } else { None };
+            let replicas = if durability.replicas > 0 { first_above(lane.replicated) } else { None };
+            let commit = if durability.commit { first_above(self.committed) } else { None };
             [
                 flush.map(|waiter| waiter.deadlines.flush),
                 replicas.map(|waiter| waiter.deadlines.replicas),
@@ -207,28 +207,28 @@ impl<T> Waiters<T> {
 mod tests {
     use super::*;
 
-    const FLUSH: Goal = Goal { flush: true, replicas: 0, commit: false };
-    const ONE: Goal = Goal { flush: false, replicas: 1, commit: false };
-    const BOTH: Goal = Goal { flush: true, replicas: 1, commit: false };
-    const GROUP: Goal = Goal { flush: false, replicas: 0, commit: true };
-    const EVERYBODY: PhysicalOffset = PhysicalOffset(i64::MAX);
-    const NOBODY: PhysicalOffset = PhysicalOffset(0);
+    const FLUSH: Durability = Durability { flush: true, replicas: 0, commit: false };
+    const ONE_REPLICA: Durability = Durability { flush: false, replicas: 1, commit: false };
+    const FLUSH_AND_REPLICA: Durability = Durability { flush: true, replicas: 1, commit: false };
+    const DLEDGER_COMMIT: Durability = Durability { flush: false, replicas: 0, commit: true };
+    const ALL_REPLICATED: PhysicalOffset = PhysicalOffset(i64::MAX);
+    const NONE_REPLICATED: PhysicalOffset = PhysicalOffset(0);
 
-    fn by(flush: i64, replicas: i64) -> Deadlines {
+    fn deadlines(flush: i64, replicas: i64) -> Deadlines {
         Deadlines { flush: Moment(flush), replicas: Moment(replicas), commit: Moment(4) }
     }
 
-    fn three() -> Waiters<char> {
-        let mut waiters = Waiters::default();
+    fn three_flush_waiters() -> DurabilityWaiters<char> {
+        let mut waiters = DurabilityWaiters::default();
         for (end, deadline, name) in [(10, 5, 'a'), (20, 6, 'b'), (30, 7, 'c')] {
-            waiters.push(FLUSH, PhysicalOffset(end), by(deadline, 3), EVERYBODY, name);
+            waiters.push(FLUSH, PhysicalOffset(end), deadlines(deadline, 3), ALL_REPLICATED, name);
         }
         waiters
     }
 
     #[test]
-    fn flushed_answers_a_prefix_once() {
-        let mut waiters = three();
+    fn flush_releases_each_covered_waiter_once() {
+        let mut waiters = three_flush_waiters();
         assert_eq!(waiters.flushed(PhysicalOffset(9)), vec![]);
         assert_eq!(waiters.flushed(PhysicalOffset(20)), vec!['a', 'b']);
         assert_eq!(waiters.flushed(PhysicalOffset(20)), vec![]);
@@ -236,57 +236,57 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_answer_the_oldest() {
-        let mut waiters = three();
+    fn oldest_waiters_time_out_first() {
+        let mut waiters = three_flush_waiters();
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
-        assert_eq!(waiters.expired(Moment(6)), vec![(Late::Flush, 'a'), (Late::Flush, 'b')]);
+        assert_eq!(waiters.expired(Moment(6)), vec![(DurabilityTimeout::Flush, 'a'), (DurabilityTimeout::Flush, 'b')]);
         assert_eq!(waiters.flushed(PhysicalOffset(20)), vec![]);
-        assert_eq!(waiters.expired(Moment(7)), vec![(Late::Flush, 'c')]);
+        assert_eq!(waiters.expired(Moment(7)), vec![(DurabilityTimeout::Flush, 'c')]);
         assert_eq!(waiters.next_deadline(), None);
     }
 
     #[test]
-    fn both_must_be_reached_and_lanes_do_not_wait_for_each_other() {
-        let mut waiters = Waiters::default();
-        waiters.push(BOTH, PhysicalOffset(10), by(9, 5), NOBODY, 'a');
-        waiters.push(ONE, PhysicalOffset(20), by(9, 5), NOBODY, 'b');
-        waiters.push(FLUSH, PhysicalOffset(30), by(9, 5), EVERYBODY, 'c');
-        waiters.push(BOTH, PhysicalOffset(40), by(9, 5), NOBODY, 'd');
-        let held = |offset| move |replicas| if replicas == 0 { EVERYBODY } else { PhysicalOffset(offset) };
-        assert_eq!(waiters.held(held(20)), vec!['b']);
+    fn flush_and_replication_are_both_required_and_lanes_are_independent() {
+        let mut waiters = DurabilityWaiters::default();
+        waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(10), deadlines(9, 5), NONE_REPLICATED, 'a');
+        waiters.push(ONE_REPLICA, PhysicalOffset(20), deadlines(9, 5), NONE_REPLICATED, 'b');
+        waiters.push(FLUSH, PhysicalOffset(30), deadlines(9, 5), ALL_REPLICATED, 'c');
+        waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(9, 5), NONE_REPLICATED, 'd');
+        let replicated = |offset| move |replicas| if replicas == 0 { ALL_REPLICATED } else { PhysicalOffset(offset) };
+        assert_eq!(waiters.on_replicated(replicated(20)), vec!['b']);
         assert_eq!(waiters.flushed(PhysicalOffset(15)), vec!['a']);
-        assert_eq!(waiters.held(held(40)), vec![]);
+        assert_eq!(waiters.on_replicated(replicated(40)), vec![]);
         assert_eq!(waiters.flushed(PhysicalOffset(40)), vec!['c', 'd']);
         assert!(waiters.is_empty());
     }
 
     #[test]
-    fn a_late_one_holds_up_nobody_and_replicas_are_told_first() {
-        let mut waiters = Waiters::default();
+    fn timed_out_waiter_blocks_no_others_and_replica_timeout_takes_precedence() {
+        let mut waiters = DurabilityWaiters::default();
         for (end, name) in [(10, 'a'), (20, 'b'), (30, 'c')] {
-            waiters.push(BOTH, PhysicalOffset(end), by(9, 5), NOBODY, name);
+            waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(end), deadlines(9, 5), NONE_REPLICATED, name);
         }
-        assert_eq!(waiters.held(|_| PhysicalOffset(10)), vec![]);
+        assert_eq!(waiters.on_replicated(|_| PhysicalOffset(10)), vec![]);
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
-        assert_eq!(waiters.expired(Moment(5)), vec![(Late::Replicas, 'b'), (Late::Replicas, 'c')]);
+        assert_eq!(waiters.expired(Moment(5)), vec![(DurabilityTimeout::Replicas, 'b'), (DurabilityTimeout::Replicas, 'c')]);
         assert_eq!(waiters.next_deadline(), Some(Moment(9)));
-        waiters.push(BOTH, PhysicalOffset(40), by(19, 15), PhysicalOffset(10), 'd');
-        assert_eq!(waiters.expired(Moment(9)), vec![(Late::Flush, 'a')]);
-        assert_eq!(waiters.held(|_| PhysicalOffset(40)), vec![]);
+        waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(19, 15), PhysicalOffset(10), 'd');
+        assert_eq!(waiters.expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
+        assert_eq!(waiters.on_replicated(|_| PhysicalOffset(40)), vec![]);
         assert_eq!(waiters.flushed(PhysicalOffset(40)), vec!['d']);
     }
 
     #[test]
-    fn a_group_answers_what_it_has_committed() {
-        let mut waiters = Waiters::default();
+    fn dledger_commit_releases_waiters() {
+        let mut waiters = DurabilityWaiters::default();
         for (end, name) in [(10, 'a'), (20, 'b'), (30, 'c')] {
-            waiters.push(GROUP, PhysicalOffset(end), by(9, 9), EVERYBODY, name);
+            waiters.push(DLEDGER_COMMIT, PhysicalOffset(end), deadlines(9, 9), ALL_REPLICATED, name);
         }
         assert_eq!(waiters.flushed(PhysicalOffset(99)), vec![]);
         assert_eq!(waiters.committed(PhysicalOffset(10)), vec!['a']);
         assert_eq!(waiters.next_deadline(), Some(Moment(4)));
         assert_eq!(waiters.expired(Moment(3)), vec![]);
-        assert_eq!(waiters.expired(Moment(4)), vec![(Late::Commit, 'b'), (Late::Commit, 'c')]);
+        assert_eq!(waiters.expired(Moment(4)), vec![(DurabilityTimeout::Commit, 'b'), (DurabilityTimeout::Commit, 'c')]);
         assert!(waiters.is_empty());
     }
 }

@@ -6,7 +6,7 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::{self, key};
 
-const DEAD: &str = "-1";
+const DEAD_LETTER_LEVEL: &str = "-1";
 const NEXT_LEVEL: &str = "0";
 
 /// Returns the first message of the log for group `g`; the response code.
@@ -15,13 +15,13 @@ fn send_back(bench: &mut Bench, level: &str) -> i32 {
 }
 
 /// Sends the longest property `v` that the broker accepts, less `spare` bytes, and returns it.
-fn send_full(bench: &mut Bench, topic: &str, spare: usize, more: &[(&str, &str)]) -> String {
-    let with = |value: &str| properties::from_pairs([("v", value)].into_iter().chain(more.iter().copied()));
+fn send_with_full_properties(bench: &mut Bench, topic: &str, spare: usize, extra_properties: &[(&str, &str)]) -> String {
+    let properties_with = |value: &str| properties::from_pairs([("v", value)].into_iter().chain(extra_properties.iter().copied()));
     let mut value = "v".repeat(properties::LENGTH_MAX);
-    let refusal = bench.produce(topic, 0, "full", &with(&value)).remark.unwrap();
+    let refusal = bench.produce(topic, 0, "full", &properties_with(&value)).remark.unwrap();
     let size: usize = refusal.split(' ').find_map(|word| word.parse().ok()).unwrap();
     value.truncate(value.len() - (size - properties::LENGTH_MAX) - spare);
-    assert_eq!(bench.produce(topic, 0, "full", &with(&value)).code, 0);
+    assert_eq!(bench.produce(topic, 0, "full", &properties_with(&value)).code, 0);
     value
 }
 
@@ -29,7 +29,7 @@ fn send_full(bench: &mut Bench, topic: &str, spare: usize, more: &[(&str, &str)]
 fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
     let mut bench = bench("brokerPermission = 4");
     send(&mut bench, "t", "a", &[]);
-    assert_eq!([NEXT_LEVEL, DEAD].map(|level| send_back(&mut bench, level)), [response::NO_PERMISSION, 0]);
+    assert_eq!([NEXT_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut bench, level)), [response::NO_PERMISSION, 0]);
     // An ordered push consumer sends its dead letter to its retry topic.
     update_topic(&mut bench, "%RETRY%g", &[("order", "true")]);
     let fields = [&send_fields("%RETRY%g", "0", "")[..], &[("j", "17")]].concat();
@@ -42,9 +42,9 @@ fn a_dead_letter_needs_no_retry_topic() {
     let mut bench = bench("");
     send(&mut bench, "t", "a", &[]);
     update_topic(&mut bench, "%RETRY%g", &[("perm", "4")]);
-    assert_eq!(send_back(&mut bench, DEAD), 0);
+    assert_eq!(send_back(&mut bench, DEAD_LETTER_LEVEL), 0);
     bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"g","retryQueueNums":0}"#);
-    assert_eq!(send_back(&mut bench, DEAD), 0);
+    assert_eq!(send_back(&mut bench, DEAD_LETTER_LEVEL), 0);
     assert_eq!(bodies(&bench, "%DLQ%g"), "aa");
 }
 
@@ -53,8 +53,8 @@ fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
     for (topic, spare) in [("t", 0), ("t", 40), (&*"t".repeat(127), 0), (&*"t".repeat(127), 100)] {
         let mut bench = Bench::new();
         bench.create_topic(topic);
-        let value = send_full(&mut bench, topic, spare, &[]);
-        assert_eq!([NEXT_LEVEL, DEAD].map(|level| send_back(&mut bench, level)), [0, 0]);
+        let value = send_with_full_properties(&mut bench, topic, spare, &[]);
+        assert_eq!([NEXT_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut bench, level)), [0, 0]);
         assert_eq!(bodies(&bench, "%RETRY%g").is_empty(), spare == 40, "only that one has room for its delay");
         wait(&mut bench, 10);
         for copy in ["%RETRY%g", "%DLQ%g"].map(|topic| messages(&bench, topic).remove(0)) {
@@ -67,12 +67,12 @@ fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
 #[test]
 fn a_consumer_can_send_a_message_with_full_properties_to_its_retry_topic() {
     let mut bench = bench("");
-    send_full(&mut bench, "t", 0, &[]);
-    let mut given = String::from_utf8(messages(&bench, "t")[0].properties.to_vec()).unwrap();
+    send_with_full_properties(&mut bench, "t", 0, &[]);
+    let mut properties_text = String::from_utf8(messages(&bench, "t")[0].properties.to_vec()).unwrap();
     let added = [(key::RETRY_TOPIC, "t"), (key::MAX_OFFSET, "1"), (key::ORIGIN_MESSAGE_ID, "id"), ("DELAY", "1")];
-    added.into_iter().for_each(|(name, value)| properties::set(&mut given, name, value));
+    added.into_iter().for_each(|(name, value)| properties::set(&mut properties_text, name, value));
     for attempts in ["1", "17"] {
-        let fields = [&send_fields("%RETRY%g", "0", &given)[..], &[("j", attempts)]].concat();
+        let fields = [&send_fields("%RETRY%g", "0", &properties_text)[..], &[("j", attempts)]].concat();
         assert_eq!(bench.ask(request::SEND_MESSAGE_V2, &fields, attempts).code, 0);
     }
     wait(&mut bench, 1);
@@ -80,13 +80,13 @@ fn a_consumer_can_send_a_message_with_full_properties_to_its_retry_topic() {
 }
 
 #[test]
-fn a_waiting_message_with_full_properties_reaches_its_lite_topic() {
-    for waits in [("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
+fn a_delayed_message_with_full_properties_reaches_its_lite_topic() {
+    for delay_property in [("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
         let mut bench = Bench::new();
         update_topic(&mut bench, "t", &[("attributes", "+message.type=LITE")]);
-        let value = send_full(&mut bench, "t", 0, &[waits, (key::LITE_TOPIC, "l")]);
+        let value = send_with_full_properties(&mut bench, "t", 0, &[delay_property, (key::LITE_TOPIC, "l")]);
         wait(&mut bench, 2);
-        assert_eq!(bench.machine.store.view().queue_range("%LMQ%$t$l", QueueId(0)).max.0, 1, "{waits:?}");
+        assert_eq!(bench.machine.store.view().queue_range("%LMQ%$t$l", QueueId(0)).max.0, 1, "{delay_property:?}");
         assert_eq!(property(&messages(&bench, "t")[0], "v"), Some(&*value));
     }
 }
@@ -95,14 +95,14 @@ fn a_waiting_message_with_full_properties_reaches_its_lite_topic() {
 fn a_lower_max_message_size_applies_to_new_messages_only() {
     let mut bench = bench("");
     let body = "x".repeat(2_000);
-    for given in [("a", "b"), ("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
-        send(&mut bench, "t", &body, &[given]);
+    for extra_property in [("a", "b"), ("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
+        send(&mut bench, "t", &body, &[extra_property]);
     }
     let mut lowered = bench.machine.core.turn.config.store.clone();
     lowered.max_message_bytes = 1_024;
     bench.machine.store.reconfigure(&lowered);
     assert_eq!(bench.produce("t", 0, &body, "").code, response::MESSAGE_ILLEGAL);
-    assert_eq!(send_back(&mut bench, DEAD), 0);
+    assert_eq!(send_back(&mut bench, DEAD_LETTER_LEVEL), 0);
     wait(&mut bench, 2);
     assert_eq!(["t", "%DLQ%g"].map(|topic| messages(&bench, topic).len()), [3, 1]);
 }

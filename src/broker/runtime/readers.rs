@@ -8,24 +8,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 use crate::env::mailbox::Sender;
-use crate::env::{Share, TaskKind, Tasks, let_sockets_be_polled};
+use crate::env::{PoolShare, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::topic_name;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
-use crate::store::{Batch, GetStatus, Patience, ReadError, ReadRequest, View};
+use crate::store::{ReadBatch, GetStatus, ReadMode, ReadError, ReadRequest, View};
 
 use super::actor::Inbound;
 use crate::broker::admin::handler::query_message::Query;
 use crate::broker::engine::action::AfterRecord;
-use crate::broker::engine::event::{DelayedUnit, Event, Pulled};
+use crate::broker::engine::event::{DelayedEntry, Event, PullCompleted};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::scheduled::delay::copies::copied_from;
+use crate::broker::scheduled::delay::copies::find_copied_originals;
 use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
@@ -37,22 +37,22 @@ pub const COLD_READS_MAX: usize = 16;
 const PULL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Answered pulls that wait for the actor's next turn at most; it is woken for more.
-const PULLED_MAX: usize = 1024;
+const COMPLETED_PULLS_MAX: usize = 1024;
 
 /// Units of a delay level that are read at a time.
-const DELAYED_UNITS_MAX: i64 = 64;
+const DELAYED_ENTRIES_MAX: i64 = 64;
 
 /// A queue with no more messages for a pull is read without a task of its own.
-const AT_ONCE_MAX: i64 = 4;
+const INLINE_READ_MESSAGES_MAX: i64 = 4;
 
 /// What became of a pull that was to be read at once.
-pub(crate) enum ReadAtOnce {
+pub(crate) enum InlineRead {
     /// Messages: the answer with them, and what the core hears.
-    Found { slot: ReplySlot, answer: Command, pulled: Pulled },
+    Found { slot: ReplySlot, response: Command, pulled: PullCompleted },
     /// Nothing, for the core to hear.
-    Nothing(Inbound),
+    Empty(Inbound),
     /// A task reads and answers.
-    Later,
+    Deferred,
 }
 
 /// Starts reads.
@@ -60,11 +60,11 @@ pub(crate) enum ReadAtOnce {
 pub(crate) struct Readers {
     view: View,
     tasks: Tasks,
-    share: Share,
-    cold: Arc<Semaphore>,
+    io_share: PoolShare,
+    cold_read_permits: Arc<Semaphore>,
     results: Sender<Inbound>,
     /// Answered pulls that the actor has not heard of: it is not woken for figures.
-    pulled: Arc<Mutex<Vec<Pulled>>>,
+    completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
     owner: Arc<str>,
 }
 
@@ -72,49 +72,49 @@ impl Readers {
     pub(crate) fn new(
         view: View,
         tasks: Tasks,
-        (share, weight): (Share, usize),
+        (io_share, weight): (PoolShare, usize),
         results: Sender<Inbound>,
         owner: Arc<str>,
     ) -> Readers {
-        let (cold, pulled) = (Arc::new(Semaphore::new(COLD_READS_MAX * weight)), Arc::default());
-        Readers { view, tasks, share, cold, results, pulled, owner }
+        let (cold_read_permits, pulled) = (Arc::new(Semaphore::new(COLD_READS_MAX * weight)), Arc::default());
+        Readers { view, tasks, io_share, cold_read_permits, results, completed_pulls: pulled, owner }
     }
 
     /// The pulls that were answered since the last call; `pulled` must be empty.
-    pub(super) fn take_pulled(&self, pulled: &mut Vec<Pulled>) {
-        std::mem::swap(&mut *self.pulled.lock().unwrap_or_else(PoisonError::into_inner), pulled);
+    pub(super) fn take_completed_pulls(&self, pulled: &mut Vec<PullCompleted>) {
+        std::mem::swap(&mut *self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner), pulled);
     }
 
     /// Leaves word of a pull that is answered for the actor's next turn, which comes with the consumer's next request or within a second.
-    async fn leave(&self, pulled: Pulled) {
+    async fn record_completed_pull(&self, pulled: PullCompleted) {
         let excess = {
-            let mut waiting = self.pulled.lock().unwrap_or_else(PoisonError::into_inner);
-            if waiting.len() < PULLED_MAX {
+            let mut waiting = self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner);
+            if waiting.len() < COMPLETED_PULLS_MAX {
                 waiting.push(pulled);
                 return;
             }
             pulled
         };
-        self.report(Inbound::Event(Event::Pulled(excess))).await;
+        self.report(Inbound::Event(Event::PullCompleted(excess))).await;
     }
 
     /// Reads for a pull on the caller's thread when that takes a moment: few messages that are in memory, for a peer that has room.
-    pub(super) fn pull_at_once(&self, pull: Box<Pull>, mut slot: ReplySlot) -> ReadAtOnce {
+    pub(super) fn try_pull_inline(&self, pull: Box<Pull>, mut slot: ReplySlot) -> InlineRead {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
         // One message may wake any number of filtering pulls, and each has a budget of its own.
         if pull.search.is_none()
-            && pull.from >= end + -AT_ONCE_MAX
+            && pull.from >= end + -INLINE_READ_MESSAGES_MAX
             && slot.may_read_now()
-            && let Ok(batch) = read_batch(&self.view, &pull, Patience::CachedOnly)
+            && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
         {
             if batch.read.status != GetStatus::Found {
-                return ReadAtOnce::Nothing(Inbound::NothingPulled { pull, read: batch.read, slot });
+                return InlineRead::Empty(Inbound::PullEmpty { pull, read: batch.read, slot });
             }
-            let (pulled, answer) = found(&pull, batch);
-            return ReadAtOnce::Found { slot, answer, pulled };
+            let (pulled, response) = build_pull_response(&pull, batch);
+            return InlineRead::Found { slot, response, pulled };
         }
         self.pull(pull, slot);
-        ReadAtOnce::Later
+        InlineRead::Deferred
     }
 
     /// Reads for a pull; messages are answered from here.
@@ -124,19 +124,19 @@ impl Readers {
             if !slot.may_read().await {
                 return;
             }
-            match readers.batch(&pull).await {
+            match readers.read_pull_batch(&pull).await {
                 Ok(batch) if batch.read.status == GetStatus::Found => {
-                    let (pulled, answer) = found(&pull, batch);
-                    readers.leave(pulled).await;
-                    slot.answer(answer);
+                    let (pulled, response) = build_pull_response(&pull, batch);
+                    readers.record_completed_pull(pulled).await;
+                    slot.respond(response);
                 }
                 Ok(batch) => {
                     if pull.search.is_some() {
                         let_sockets_be_polled().await;
                     }
-                    readers.report(Inbound::NothingPulled { pull, read: batch.read, slot }).await;
+                    readers.report(Inbound::PullEmpty { pull, read: batch.read, slot }).await;
                 }
-                Err(error) => slot.answer(error.to_response()),
+                Err(error) => slot.respond(error.to_response()),
             }
         });
     }
@@ -148,28 +148,28 @@ impl Readers {
             if !slot.may_read().await {
                 return;
             }
-            let answer = readers.read(move |view, patience| query.run(view, patience)).await;
-            slot.answer(answer.unwrap_or_else(|error| error.to_response()));
+            let response = readers.read(move |view, read_mode| query.run(view, read_mode)).await;
+            slot.respond(response.unwrap_or_else(|error| error.to_response()));
         });
     }
 
     /// Reads one record for the core.
-    pub(crate) fn record(&self, at: PhysicalOffset, then: AfterRecord) {
+    pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecord) {
         let readers = self.clone();
         self.spawn(async move {
-            let record = readers.read(move |view, patience| view.record_at(at, patience)).await;
+            let record = readers.read(move |view, read_mode| view.record_at(at, read_mode)).await;
             let record = record.map_err(|error| error.to_string());
             readers.report(Inbound::Event(Event::RecordRead { then, record })).await;
         });
     }
 
     /// Reads the next units of a delay level.
-    pub(crate) fn delayed(&self, level: usize, from: QueueOffset) {
+    pub(crate) fn read_delayed(&self, level: usize, from: QueueOffset) {
         let readers = self.clone();
         self.spawn(async move {
-            let units = readers.read(move |view, patience| delayed_units(view, level, from, patience)).await;
-            let units = units.map_err(|error| error.to_string());
-            readers.report(Inbound::Event(Event::DelayedRead { level, from, units })).await;
+            let entries = readers.read(move |view, read_mode| read_delayed_entries(view, level, from, read_mode)).await;
+            let entries = entries.map_err(|error| error.to_string());
+            readers.report(Inbound::Event(Event::DelayedRead { level, from, entries })).await;
         });
     }
 
@@ -194,7 +194,7 @@ impl Readers {
                 }
             }
             if !congested.is_empty()
-                && let Some(event) = scan.postponed(congested.iter().map(Connection::id).collect())
+                && let Some(event) = scan.postponed_event(congested.iter().map(Connection::id).collect())
             {
                 drop(permits);
                 return readers.report(Inbound::Postponed { event, congested }).await;
@@ -213,20 +213,20 @@ impl Readers {
     }
 
     async fn run_scan(&self, scan: Arc<dyn Scan>) -> Event {
-        let wanted = Arc::clone(&scan);
-        let event = self.read(move |view, patience| wanted.read(view, patience)).await;
+        let owned_scan = Arc::clone(&scan);
+        let event = self.read(move |view, read_mode| owned_scan.read(view, read_mode)).await;
         if scan.is_filtering() {
             let_sockets_be_polled().await;
         }
-        event.unwrap_or_else(|error| scan.failed(error.to_string()))
+        event.unwrap_or_else(|error| scan.failure_event(error.to_string()))
     }
 
     /// Says when more may be read for a peer.
-    pub(super) fn await_relief(&self, connection: Connection) {
+    pub(super) fn await_capacity(&self, connection: Connection) {
         let results = self.results.clone();
         self.spawn(async move {
             let permit = connection.permit().await;
-            let _ended = results.send(Inbound::Relieved { connection: connection.id(), permit }).await;
+            let _ended = results.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
         });
     }
 
@@ -234,19 +234,19 @@ impl Readers {
     pub(super) fn find_offsets(&self, search: Box<OffsetSearch>) {
         let readers = self.clone();
         self.spawn(async move {
-            let wanted = search.clone();
-            let offsets = readers.read(move |view, patience| offsets_of_time(view, &wanted, patience)).await;
+            let owned_search = search.clone();
+            let offsets = readers.read(move |view, read_mode| offsets_by_time(view, &owned_search, read_mode)).await;
             let offsets = offsets.map_err(|error| error.to_string());
             readers.report(Inbound::Event(Event::OffsetsFound { search, offsets })).await;
         });
     }
 
     /// Reads messages of a queue.
-    async fn batch(&self, pull: &Pull) -> Result<Batch, Error> {
-        match read_batch(&self.view, pull, Patience::CachedOnly) {
+    async fn read_pull_batch(&self, pull: &Pull) -> Result<ReadBatch, Error> {
+        match read_batch(&self.view, pull, ReadMode::CacheOnly) {
             Err(ReadError::WouldBlock) => {
                 let pull = pull.clone();
-                self.read_cold(move |view| read_batch(view, &pull, Patience::MayBlock)).await
+                self.read_cold(move |view| read_batch(view, &pull, ReadMode::Blocking)).await
             }
             result => result.map_err(|error| Error::Read { reason: error.to_string() }),
         }
@@ -256,10 +256,10 @@ impl Readers {
     async fn read<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
-        F: Fn(&View, Patience) -> Result<T, ReadError> + Send + 'static,
+        F: Fn(&View, ReadMode) -> Result<T, ReadError> + Send + 'static,
     {
-        match read(&self.view, Patience::CachedOnly) {
-            Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, Patience::MayBlock)).await,
+        match read(&self.view, ReadMode::CacheOnly) {
+            Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
             result => result.map_err(|error| Error::Read { reason: error.to_string() }),
         }
     }
@@ -276,9 +276,9 @@ impl Readers {
         F: FnOnce(&View) -> Result<T, ReadError> + Send + 'static,
     {
         let stopped = || Error::Busy { reason: "the broker is stopping, try another one".to_owned() };
-        let _turn = self.cold.acquire().await.map_err(|_| stopped())?;
+        let _permit = self.cold_read_permits.acquire().await.map_err(|_| stopped())?;
         let view = self.view.clone();
-        let result = self.share.run(move || read(&view)).await;
+        let result = self.io_share.run(move || read(&view)).await;
         let result = result.map_err(|full| Error::Busy { reason: full.to_string() })?;
         result.map_err(|error| Error::Read { reason: error.to_string() })
     }
@@ -295,27 +295,27 @@ impl Readers {
 }
 
 /// What the core hears of messages that were found, and the answer with them.
-fn found(pull: &Pull, batch: Batch) -> (Pulled, Command) {
+fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command) {
     let (topic, group) = (Arc::clone(&pull.topic), Arc::clone(&pull.group));
     let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-    let pulled = Pulled { topic, group, queue: pull.queue, next, messages, bytes };
-    (pulled, handler::answer(pull, &batch.read, batch.records))
+    let pulled = PullCompleted { topic, group, queue: pull.queue, next, messages, bytes };
+    (pulled, handler::pull_response(pull, &batch.read, batch.records))
 }
 
-pub(crate) fn read_batch(view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
-    let batch = read_subscribed(view, pull, patience)?;
+pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    let batch = read_subscribed(view, pull, read_mode)?;
     Ok(match &pull.retry_filter {
         Some(filter) => filter.apply(batch),
         None => batch,
     })
 }
 
-fn read_subscribed(view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
+fn read_subscribed(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
     if let Some(search) = &pull.search {
-        return search.read(view, &pull.topic, pull.queue, pull.from, pull.messages_max, patience);
+        return search.read(view, &pull.topic, pull.queue, pull.from, pull.messages_max, read_mode);
     }
-    let wanted = |code: i64| pull.tags.matches(code);
-    let filter: Option<&(dyn Fn(i64) -> bool + Sync)> = if pull.tags == TagFilter::All { None } else { Some(&wanted) };
+    let matches_tag = |code: i64| pull.tags.matches(code);
+    let filter: Option<&(dyn Fn(i64) -> bool + Sync)> = if pull.tags == TagFilter::All { None } else { Some(&matches_tag) };
     let request = ReadRequest {
         topic: &pull.topic,
         queue: pull.queue,
@@ -324,54 +324,54 @@ fn read_subscribed(view: &View, pull: &Pull, patience: Patience) -> Result<Batch
         max_bytes: PULL_BYTES_MAX,
         filter,
     };
-    view.read_batch(&request, patience)
+    view.read_batch(&request, read_mode)
 }
 
 /// The next messages of a delay level, with those that are gone: a place that damage has emptied must not stop the level.
 ///
 /// # Errors
 /// [`ReadError`].
-pub fn delayed_units(
+pub fn read_delayed_entries(
     view: &View,
     level: usize,
     from: QueueOffset,
-    patience: Patience,
-) -> Result<Vec<DelayedUnit>, ReadError> {
+    read_mode: ReadMode,
+) -> Result<Vec<DelayedEntry>, ReadError> {
     let queue = queue_of(level);
     let range = view.queue_range(topic_name::SCHEDULE, queue);
     let first = from.max(range.min);
-    let (mut units, mut copied, expiring) = (Vec::new(), None, view.expiring());
-    for number in 0..DELAYED_UNITS_MAX.min(range.max - first) {
-        let offset = first + number;
-        let unit = view.queue_unit(topic_name::SCHEDULE, queue, offset, patience)?;
-        let record = unit.map(|unit| view.record_at(unit.physical, patience)).transpose()?.flatten();
-        let has_expired = || match unit {
-            Some(unit) => unit.physical < view.log_range().0,
+    let (mut entries, mut copied, expiring) = (Vec::new(), None, view.expiring_before());
+    for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
+        let offset = first + index;
+        let entry = view.queue_unit(topic_name::SCHEDULE, queue, offset, read_mode)?;
+        let record = entry.map(|entry| view.record_at(entry.physical, read_mode)).transpose()?.flatten();
+        let has_expired = || match entry {
+            Some(entry) => entry.physical < view.log_range().0,
             None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
         };
         let is_damaged = record.is_none() && !has_expired();
-        let due = Millis(unit.map_or(0, |unit| unit.tags_code));
-        let position = unit.map(|unit| unit.physical).filter(|position| expiring.is_some_and(|end| *position < end));
+        let due = Millis(entry.map_or(0, |entry| entry.tags_code));
+        let position = entry.map(|entry| entry.physical).filter(|position| expiring.is_some_and(|end| *position < end));
         if let (Some(position), None) = (position, &copied) {
-            copied = Some(copied_from(view, level, position, patience)?);
+            copied = Some(find_copied_originals(view, level, position, read_mode)?);
         }
         let is_copied = position.zip(copied.as_ref()).map(|(position, copied)| copied.contains(&position));
-        units.push(DelayedUnit { offset, due, record, is_damaged, is_copied });
+        entries.push(DelayedEntry { offset, due, record, is_corrupt: is_damaged, is_copied_forward: is_copied });
     }
-    Ok(units)
+    Ok(entries)
 }
 
 /// The offsets that a reset moves a group to.
 ///
 /// # Errors
 /// [`ReadError`].
-pub fn offsets_of_time(
+pub fn offsets_by_time(
     view: &View,
     search: &OffsetSearch,
-    patience: Patience,
+    read_mode: ReadMode,
 ) -> Result<Vec<(crate::protocol::ids::QueueId, QueueOffset)>, ReadError> {
     let offset = |queue| match search.time {
-        Some(time) => view.offset_by_time(&search.topic, queue, time, Boundary::Lower, patience),
+        Some(time) => view.offset_by_time(&search.topic, queue, time, Boundary::Lower, read_mode),
         None => Ok(view.queue_range(&search.topic, queue).max),
     };
     search.queues.iter().map(|queue| Ok((*queue, offset(*queue)?))).collect()

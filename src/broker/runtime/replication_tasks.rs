@@ -7,24 +7,24 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::actor::Inbound;
-use crate::broker::ha::replication::catch_up::Asking;
-use crate::broker::ha::slave_sync::Follower;
+use crate::broker::ha::replication::catch_up::MasterOffsetPoller;
+use crate::broker::ha::slave_sync::SlaveSyncTask;
 use crate::broker::ha::upstream::Upstream;
 use crate::config::{Broker, Role};
 use crate::env::mailbox::Sender;
-use crate::env::{Env, Share, TaskKind};
+use crate::env::{Env, PoolShare, TaskKind};
 use crate::protocol::ids::BrokerId;
 use crate::remoting::Client;
-use crate::replication::Incoming;
-use crate::replication::following::{Following, Leader};
-use crate::replication::leading::Leading;
+use crate::replication::LinkEvent;
+use crate::replication::following::{FollowerTask, LeaderEndpoint};
+use crate::replication::leading::LeaderTask;
 use crate::replication::link::local::LocalLink;
 use crate::replication::link::tcp::Listener;
 use crate::replication::sender::{LinkOptions, LogState};
 use crate::store::View;
 
 /// What all of them need.
-pub(crate) struct LinkTasks<'a> {
+pub(crate) struct ReplicationTasks<'a> {
     pub(crate) config: &'a Broker,
     /// As what it begins.
     pub(crate) role: (Role, BrokerId),
@@ -34,52 +34,52 @@ pub(crate) struct LinkTasks<'a> {
     /// The log, as the actor says.
     pub(crate) log: watch::Receiver<LogState>,
     /// The actor.
-    pub(crate) news: Sender<Incoming>,
+    pub(crate) incoming: Sender<LinkEvent>,
 }
 
-impl LinkTasks<'_> {
+impl ReplicationTasks<'_> {
     /// Copies the tables of the master, wherever it is.
-    pub(super) fn copy_tables(
+    pub(super) fn spawn_slave_sync(
         &self,
         client: Client,
         upstream: watch::Receiver<Upstream>,
-        acts: watch::Receiver<bool>,
+        is_acting_master: watch::Receiver<bool>,
         results: Sender<Inbound>,
     ) {
         if self.role.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
             let follower =
-                Follower::new((self.config, self.role.1), (client, upstream, self.log.clone()), (acts, results), clock);
+                SlaveSyncTask::new((self.config, self.role.1), (client, upstream, self.log.clone()), (is_acting_master, results), clock);
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, follower.run()));
         }
     }
 
     /// Learns how far the master is. Members of a DLedger group hear that from their leader.
-    pub(super) fn ask_master(&self, client: Client, upstream: watch::Receiver<Upstream>, results: Sender<Inbound>) {
+    pub(super) fn spawn_master_poller(&self, client: Client, upstream: watch::Receiver<Upstream>, results: Sender<Inbound>) {
         if self.role.0 == Role::Slave && self.config.dledger.is_none() {
-            let asking = Asking::new(self.config, (client, upstream), results);
-            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, asking.run()));
+            let poller = MasterOffsetPoller::new(self.config, (client, upstream), results);
+            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, poller.run()));
         }
     }
 
     /// Copies the log: a member of a DLedger group that of its leader, a slave that of its master, a master that joins what it lacks.
-    pub(crate) fn copy_log(&self, leader: watch::Receiver<Leader>, upstream: watch::Receiver<Upstream>, joins: bool) {
+    pub(crate) fn spawn_log_follower(&self, leader: watch::Receiver<LeaderEndpoint>, upstream: watch::Receiver<Upstream>, is_pre_online: bool) {
         if self.config.is_elected() {
-            let following = self.following(leader, Leader::clone);
+            let following = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
-        } else if self.role.0 == Role::Slave || joins {
-            let following = self.following(upstream, Upstream::leader);
+        } else if self.role.0 == Role::Slave || is_pre_online {
+            let following = self.new_follower(upstream, Upstream::leader);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
         }
     }
 
-    fn following<T>(&self, known: watch::Receiver<T>, locate: fn(&T) -> Leader) -> Following<T> {
-        Following {
+    fn new_follower<T>(&self, source: watch::Receiver<T>, locate: fn(&T) -> LeaderEndpoint) -> FollowerTask<T> {
+        FollowerTask {
             owner: Arc::clone(self.owner),
             env: self.env.clone(),
             log: self.log.clone(),
-            broker: self.news.clone(),
-            known,
+            broker: self.incoming.clone(),
+            leader_source: source,
             locate,
             options: link_options(self.config),
             id: self.role.1,
@@ -87,11 +87,11 @@ impl LinkTasks<'_> {
     }
 
     /// Gives the log to followers: where those of this process ask for it.
-    pub(super) fn give_log(self, log: (View, Share), listener: Listener) -> LocalLink {
+    pub(super) fn spawn_log_server(self, log: (View, PoolShare), listener: Listener) -> LocalLink {
         let (local_link, calls) = LocalLink::new();
-        let requests = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
-        let options = (link_options(self.config), requests);
-        let leading = Leading::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.news, options);
+        let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
+        let options = (link_options(self.config), request_address);
+        let leading = LeaderTask::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.incoming, options);
         drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, leading.run(listener, calls)));
         local_link
     }
@@ -103,9 +103,9 @@ pub fn link_options(config: &Broker) -> LinkOptions {
     let options = &config.replication;
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     LinkOptions {
-        heartbeat: millis(options.heartbeat),
-        housekeeping: millis(options.housekeeping),
-        batch: options.batch_bytes,
+        heartbeat_millis: millis(options.heartbeat),
+        idle_timeout_millis: millis(options.housekeeping),
+        batch_bytes: options.batch_bytes,
         flow_limit: options.flow_limit,
         port: config.ports.main,
     }

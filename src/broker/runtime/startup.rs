@@ -8,42 +8,42 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::config::{Broker, Dledger, Role};
-use crate::env::{Device, Disk, Env, Share, TaskKind, is_disk_full, mailbox};
+use crate::env::{Device, Disk, Env, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{Envelope, MemberId};
 use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::raft::{self, Doubt, HardState, Raft};
+use crate::raft::{self, SuspectedLogLoss, HardState, Raft};
 use crate::remoting::Client;
-use crate::replication::epochs::{Birth, Epochs};
-use crate::replication::following::Leader;
+use crate::replication::epochs::{EpochSeed, Epochs};
+use crate::replication::following::LeaderEndpoint;
 use crate::replication::link::tcp::Listener;
-use crate::store::owner::Owner;
-use crate::store::{self, Commits, Progress, Store};
+use crate::store::owner::StoreOwner;
+use crate::store::{self, CommitOffsetSource, Progress, Store};
 
-use super::actor::{Actor, LocalLinks, Parts};
-use super::handle::{Handle, Started};
+use super::actor::{Actor, LocalLinks, ActorResources};
+use super::handle::{Handle, StartedBroker};
 use super::readers::Readers;
-use super::replication_tasks::LinkTasks;
-use crate::broker::engine::context::first_role;
-use crate::broker::engine::core::{Core, Loaded};
+use super::replication_tasks::ReplicationTasks;
+use crate::broker::engine::context::initial_role;
+use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::machine::Machine;
-use crate::broker::ha::acting_master::escape::Escaped;
-use crate::broker::ha::acting_master::handler::lower_offsets;
-use crate::broker::ha::acting_master::joins;
-use crate::broker::ha::acting_master::known_slaves::Slaves;
+use crate::broker::ha::acting_master::escape::EscapeRequest;
+use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
+use crate::broker::ha::acting_master::has_pre_online_phase;
+use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::Replica;
-use crate::broker::ha::dledger::handler::metadata::recall_tables;
-use crate::broker::ha::dledger::{Life, Member, begin_anew, gives_log_up, open_state};
+use crate::broker::ha::dledger::handler::metadata::replay_metadata;
+use crate::broker::ha::dledger::{BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_state};
 use crate::broker::ha::member_group::{Members, Presence};
-use crate::broker::ha::state_error::StateError;
+use crate::broker::ha::state_error::StateFileError;
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::metadata::handler::load;
-use crate::broker::metadata::handler::load::{restore, unreadable};
+use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_error};
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::metrics::stages::Stages;
+use crate::broker::metrics::stages::StageMetrics;
 
 /// Control messages that may wait: snapshots, stops, closed connections. Of further closed ones the broker finds out by itself.
 const CONTROL_LIMIT: usize = 256;
@@ -55,7 +55,7 @@ const RESULTS_LIMIT: usize = 4_096;
 const INCOMING_LIMIT: usize = 256;
 
 /// What other members of a DLedger group have said and the broker has not heard yet.
-const POSTS_LIMIT: usize = 256;
+const RAFT_EVENTS_LIMIT: usize = 256;
 
 /// Jobs of one broker that wait or run in the pool: store, files, cold reads.
 const POOL_JOBS_MAX: usize = 64;
@@ -88,20 +88,20 @@ pub enum StartError {
     },
     /// The changes of topics and groups in the log of a member cannot be read.
     #[error("the changes of topics and groups in the log cannot be read: {0:?}")]
-    Tables(store::ReadError),
+    MetadataChanges(store::ReadError),
     /// A member of a DLedger group does not know what it has promised.
     #[error(transparent)]
-    State(#[from] StateError),
+    RaftState(#[from] StateFileError),
     /// The I/O pool did not run the start.
     #[error("the i/o pool did not open the store: {0}")]
-    Pool(#[from] crate::env::Full),
+    Pool(#[from] crate::env::PoolFull),
 }
 
 /// Gives the addresses of the NameServers, those that answer first.
 pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// How a broker meets the other members of its group.
-pub struct Links {
+pub struct PeerChannels {
     /// Where they connect for the log.
     pub listener: Listener,
     /// By which a slave calls its master.
@@ -111,7 +111,7 @@ pub struct Links {
     /// The group as the NameServers know it; `None` until one has answered.
     pub members: watch::Receiver<Option<Members>>,
     /// Takes messages for other masters.
-    pub escapes: mailbox::Sender<Escaped>,
+    pub escapes: mailbox::Sender<EscapeRequest>,
     /// Who knows the queues that other brokers have of a topic.
     pub name_servers: NameServers,
     /// Takes what a member of a DLedger group says to the others.
@@ -128,88 +128,88 @@ pub async fn start(
     config: Arc<Broker>,
     env: &Env,
     progress: Arc<Progress>,
-    links: Links,
-) -> Result<Started, StartError> {
-    let (identity, (role, id)) = (Arc::new(config.identity.clone()), first_role(&config));
+    peers: PeerChannels,
+) -> Result<StartedBroker, StartError> {
+    let (identity, (role, id)) = (Arc::new(config.identity.clone()), initial_role(&config));
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
     let share = env.pool.share(weight, POOL_JOBS_MAX * weight);
     let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
-    share.settle(&device);
-    let messages = store.view().messages(|topic| !topic_name::is_system(topic));
-    let looks_for_others = core.leadership.looks_for_others();
+    share.set_device(&device);
+    let messages = store.view().retained_messages(|topic| !topic_name::is_system(topic));
+    let checks_for_replicas = core.ha.awaits_other_replicas();
 
     let owner: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
     let requests_limit = config.limits.inflight_requests;
     let (mailbox, requests) = mailbox::bounded(requests_limit);
-    let (control, controls) = mailbox::bounded(CONTROL_LIMIT);
-    let missed = Arc::new(AtomicBool::new(false));
+    let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
+    let missed_closes = Arc::new(AtomicBool::new(false));
     let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
-    let (announce, announcements) = watch::channel(core.announcement());
+    let (registration_sender, registrations) = watch::channel(core.registration_info());
     let readers =
         Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), Arc::clone(&owner));
-    let stages = Arc::new(Stages::default());
-    stages.begin(env.clock.monotonic());
-    let (posts, posted) = mailbox::bounded(POSTS_LIMIT);
-    let (stands, raft) = watch::channel(core.leadership.raft_status());
-    let (replica_status, replica) = watch::channel(core.leadership.replica().map(Replica::status));
-    let (copying, copies) = watch::channel(core.leadership.copying(&core.turn));
-    let (leader, leaders) = watch::channel(Leader::default());
-    let (present, presence) = watch::channel(core.leadership.presence());
-    let ((following, follows), acts) = (watch::channel(false), watch::Sender::new(false));
-    let (log, logs) = watch::channel(core.leadership.log_state(&core.turn, &store, 0));
-    let (news, incoming) = mailbox::bounded(INCOMING_LIMIT);
-    let group = Env { tasks: env.tasks.child(), ..env.clone() };
-    let tasks = LinkTasks { config: &config, role: (role, id), owner: &owner, env: &group, log: logs, news };
-    tasks.copy_tables(links.client.clone(), links.upstream.subscribe(), acts.subscribe(), results.clone());
-    tasks.ask_master(links.client.clone(), links.upstream.subscribe(), results.clone());
-    tasks.copy_log(leaders, links.upstream.subscribe(), core.leadership.presence() != Presence::Online);
-    let local_link = tasks.give_log((store.view(), share.clone()), links.listener);
-    let parts = Parts {
+    let stages = Arc::new(StageMetrics::default());
+    stages.on_turn_started(env.clock.monotonic());
+    let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
+    let (raft_status, raft) = watch::channel(core.ha.raft_status());
+    let (replica_status, replica) = watch::channel(core.ha.replica().map(Replica::status));
+    let (replication_status, replication_status_receiver) = watch::channel(core.ha.catch_up_status(&core.turn));
+    let (leader, leader_receiver) = watch::channel(LeaderEndpoint::default());
+    let (presence_sender, presence) = watch::channel(core.ha.presence());
+    let ((following, is_following), is_acting_master) = (watch::channel(false), watch::Sender::new(false));
+    let (log, log_receiver) = watch::channel(core.ha.log_state(&core.turn, &store, 0));
+    let (incoming_sender, incoming) = mailbox::bounded(INCOMING_LIMIT);
+    let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
+    let tasks = ReplicationTasks { config: &config, role: (role, id), owner: &owner, env: &replication_env, log: log_receiver, incoming: incoming_sender };
+    tasks.spawn_slave_sync(peers.client.clone(), peers.upstream.subscribe(), is_acting_master.subscribe(), results.clone());
+    tasks.spawn_master_poller(peers.client.clone(), peers.upstream.subscribe(), results.clone());
+    tasks.spawn_log_follower(leader_receiver, peers.upstream.subscribe(), core.ha.presence() != Presence::Online);
+    let local_link = tasks.spawn_log_server((store.view(), share.clone()), peers.listener);
+    let parts = ActorResources {
         env: env.clone(),
         owner: Arc::clone(&owner),
-        config_folder: config.store.root.join("config"),
+        config_dir: config.store.root.join("config"),
         mailbox: requests,
-        control: controls,
-        missed: Arc::clone(&missed),
+        control: control_receiver,
+        missed_closes: Arc::clone(&missed_closes),
         inbound,
         incoming,
         log,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
         results,
-        announce,
-        follows: following,
-        acts,
-        presence: present,
-        members: links.members,
-        upstream: links.upstream,
-        client: links.client,
-        escapes: links.escapes,
-        name_servers: links.name_servers,
-        posts: posted,
-        envelopes: links.envelopes,
-        local_links: links.local_links,
+        registration: registration_sender,
+        is_following: following,
+        is_acting_master,
+        presence: presence_sender,
+        members: peers.members,
+        upstream: peers.upstream,
+        client: peers.client,
+        escapes: peers.escapes,
+        name_servers: peers.name_servers,
+        raft_events: raft_event_receiver,
+        envelopes: peers.envelopes,
+        local_links: peers.local_links,
         leader,
-        raft_status: stands,
+        raft_status,
         replica_status,
-        copying,
-        state_file: state_file(&config),
+        replication_status,
+        raft_state_file: raft_state_file(&config),
         readers,
-        share,
+        io_share: share,
         device,
         stages: Arc::clone(&stages),
     };
     let ended = env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), parts).run());
-    let handle = Handle::new(identity, mailbox, (control, missed), requests_limit, (stages, posts, copies), replica);
-    let links = group.tasks;
-    Ok(Started { handle, messages, announcements, looks_for_others, presence, raft, follows, ended, local_link, links })
+    let handle = Handle::new(identity, mailbox, (control, missed_closes), requests_limit, (stages, raft_events, replication_status_receiver), replica);
+    let peers = replication_env.tasks;
+    Ok(StartedBroker { handle, messages, registrations, checks_for_replicas, presence, raft_status: raft, is_following, join_handle: ended, local_link, replication_tasks: peers })
 }
 
 /// Opens everything where it may block.
 async fn open_on_pool(
     config: &Arc<Broker>,
     env: &Env,
-    share: &Share,
+    share: &PoolShare,
     progress: Arc<Progress>,
 ) -> Result<(Store, Core, Arc<Device>), StartError> {
     let (config, disk, pool) = (Arc::clone(config), Arc::clone(&env.disk), env.pool.clone());
@@ -217,14 +217,14 @@ async fn open_on_pool(
     let opened = share.run(move || {
         let (store, core) = open(&config, &disk, now, seed, &progress)?;
         let path = &config.store.commit_log;
-        let wrong = |source| store::Error::Io { action: "open", path: path.clone(), source };
-        Ok::<_, StartError>((store, core, pool.device(&*disk, path).map_err(wrong)?))
+        let to_error = |source| store::Error::Io { action: "open", path: path.clone(), source };
+        Ok::<_, StartError>((store, core, pool.device(&*disk, path).map_err(to_error)?))
     });
     opened.await?
 }
 
 /// Where a member of a DLedger group keeps its promises.
-fn state_file(config: &Broker) -> PathBuf {
+fn raft_state_file(config: &Broker) -> PathBuf {
     config.store.root.join("raftState")
 }
 
@@ -240,84 +240,84 @@ pub fn open(
     seed: u64,
     progress: &Progress,
 ) -> Result<(Store, Core), StartError> {
-    let is_slave = first_role(config).0 == Role::Slave;
+    let is_slave = initial_role(config).0 == Role::Slave;
     let membership =
-        config.controller_mode.as_ref().map_or_else(|| state_file(config), |mode| mode.identity_file.clone());
+        config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
     let commits = config.is_elected().then(|| match disk.exists(&membership) {
-        true => Commits::InCheckpoint,
-        false => Commits::Unknown,
+        true => CommitOffsetSource::InCheckpoint,
+        false => CommitOffsetSource::Unknown,
     });
-    let who = owner(config);
+    let store_owner = owner(config);
     // Before anything in it is touched; again when it is locked.
-    store::owner::check(&**disk, &config.store, &who)?;
-    let life = Life::look(&**disk, config);
+    store::owner::check(&**disk, &config.store, &store_owner)?;
+    let incarnation = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
-        begin_anew(&**disk, &state_file(config), config)?;
+        discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
     }
     let options = store::Options {
         commits,
         revocable_commits: config.controller_mode.is_some(),
-        copies_anew: copies_anew(&**disk, config),
-        owner: Some((who, seed)),
+        is_resyncing: needs_resync(&**disk, config),
+        owner: Some((store_owner, seed)),
         timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
         open_files_max: config.limits.open_files,
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())
     };
-    let (slaves, awaited) = slaves(config, &**disk)?;
+    let (slaves, awaited) = load_slaves(config, &**disk)?;
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
-    let leads = !is_slave && !joins(config) && awaited.is_none();
+    let leads = !is_slave && !has_pre_online_phase(config) && awaited.is_none();
     if !leads {
         store.follow_master();
     }
-    let folder = config.store.config_dir();
-    disk.create_dir(&folder).map_err(|error| unreadable(&folder, ConfigFile::Topics, &error))?;
+    let dir = config.store.config_dir();
+    disk.create_dir(&dir).map_err(|error| unreadable_error(&dir, ConfigFile::Topics, &error))?;
     let (tables, lost) = load::load(&**disk, &config.store)?;
-    let (epochs, lacks_epoch) = epochs(config, &**disk, &store, leads.then(|| Birth::new(now.wall, seed)))?;
-    let loaded = Loaded { epochs, slaves, awaited, ..tables };
+    let (epochs, lacks_epoch) = load_epochs(config, &**disk, &store, leads.then(|| EpochSeed::new(now.wall, seed)))?;
+    let loaded = LoadedMetadata { epochs, slaves, awaited_slaves: awaited, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
-        .map_err(|(file, error)| unreadable(&folder, file, &error))?;
+        .map_err(|(file, error)| unreadable_error(&dir, file, &error))?;
     if lacks_epoch {
-        core.leadership.log.epoch_log.lead(store.written());
+        core.ha.log.epoch_log.begin_next_epoch(store.written());
         store.await_epoch();
     }
     let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
     if !config.timers.enabled && timers.min < timers.max {
         tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
     }
-    restore(&mut core.catalogue, &mut core.consumption, &core.turn, now.wall, &lost);
+    restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost);
     if store.has_lost_power() && !is_slave && !config.is_elected() {
-        save_lowered_offsets(&mut core, &**disk, &folder);
+        save_lowered_offsets(&mut core, &**disk, &dir);
     }
-    for sentence in crate::broker::requests::unsupported::in_store(&**disk, &core.catalogue.topics, &core.turn) {
-        tracing::warn!(broker = %config.identity, "{sentence}");
+    for warning in crate::broker::requests::unsupported::unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
+        tracing::warn!(broker = %config.identity, "{warning}");
     }
-    if is_slave && store.lacks_ends(&**disk) {
-        core.leadership.ends.miss_ends();
+    if is_slave && store.needs_queue_ends(&**disk) {
+        core.ha.queue_ends.mark_missing();
     }
     if let Some(dledger) = &config.dledger {
-        let lacks = match store.lacks_committed() {
-            true => Some(Doubt::Anything),
-            false => life.lost_power.then_some(Doubt::Tail),
+        let suspected_loss = match store.has_lost_committed() {
+            true => Some(SuspectedLogLoss::Unknown),
+            false => incarnation.lost_power.then_some(SuspectedLogLoss::Tail),
         };
-        let hard = open_state(&**disk, &state_file(config), dledger, &loaded.epochs, lacks)?;
-        life.begin(&**disk)?;
-        let member = member(dledger, hard, store.committed(), now.steady, seed);
-        core.leadership.take_part(member.lacking_messages(store.lacks_messages()));
-        recall_tables(&mut core.catalogue, &mut core.consumption, &core.leadership, &core.turn, now.wall)
-            .map_err(StartError::Tables)?;
+        let hard_state = open_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
+        incarnation.save(&**disk)?;
+        let new_dledger_member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
+        core.ha.join_group(new_dledger_member.with_missing_messages(store.has_lost_messages()));
+        replay_metadata(&mut core.metadata, &mut core.consumption, &core.ha, &core.turn, now.wall)
+            .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_lack = life.lost_power || store.lacks_committed() || store.written().0 == 0;
-        let recalled = controller_mode::recall(&**disk, (config, mode), may_lack)?;
-        life.begin(&**disk)?;
-        core.leadership.replica = Some(Box::new(Replica::new((config, mode), recalled, now.steady, seed)));
+        let may_have_lost_log = incarnation.lost_power || store.has_lost_committed() || store.written().0 == 0;
+        let restored = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
+        incarnation.save(&**disk)?;
+        core.ha.replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
     }
     Ok((store, core))
 }
 
 /// The numbers that went with the power are given again, and no group may stand behind them then: also not after another crash.
-fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, folder: &Path) {
-    let path = folder.join(ConfigFile::ConsumerOffsets.file_name());
-    if lower_offsets(&mut core.consumption, &mut core.leadership, &core.turn)
+fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
+    let path = dir.join(ConfigFile::ConsumerOffsets.file_name());
+    if clamp_offsets_after_power_loss(&mut core.consumption, &mut core.ha, &core.turn)
         && let Err(error) = disk.replace(&path, &core.consumption.offsets.to_json(), None)
     {
         tracing::warn!(path = %path.display(), %error, "offsets beyond the end of the log are moved back, but not saved yet");
@@ -326,21 +326,21 @@ fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, folder: &Path) {
 
 /// As whom a broker opens its store.
 #[must_use]
-pub fn owner(config: &Broker) -> Owner {
+pub fn owner(config: &Broker) -> StoreOwner {
     let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
-    Owner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
+    StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
 }
 
 /// Whether a broker is to copy another log from the beginning, because somebody has said so or its group has deleted what its own needs next.
 #[must_use]
-pub fn copies_anew(disk: &dyn Disk, config: &Broker) -> bool {
+pub fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
     let store = &config.store;
     let slaves = disk.read(&store.slaves_file()).unwrap_or_default();
-    let gives_way = disk.exists(&store.give_way()) || Slaves::from_file(&slaves).gives_way;
-    gives_way || config.dledger.is_some() && gives_log_up(disk, &state_file(config))
+    let resync_requested = disk.exists(&store.resync_marker()) || SlavesFile::from_file(&slaves).needs_resync;
+    resync_requested || config.dledger.is_some() && is_log_discard_pending(disk, &raft_state_file(config))
 }
 
-fn member(config: &Dledger, hard: HardState, committed: PhysicalOffset, now: Moment, seed: u64) -> Member {
+fn new_dledger_member(config: &Dledger, hard_state: HardState, committed: PhysicalOffset, now: Moment, seed: u64) -> Member {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let options = raft::Options {
         heartbeat_millis: millis(config.heartbeat),
@@ -349,26 +349,26 @@ fn member(config: &Dledger, hard: HardState, committed: PhysicalOffset, now: Mom
         ..raft::Options::default()
     };
     let me = MemberId(config.me);
-    Member::new(Raft::new(options, me, hard, committed, now, seed), me, &config.group, now)
+    Member::new(Raft::new(options, me, hard_state, committed, now, seed), me, &config.group, now)
 }
 
 /// The slaves that a master had, and those it is to wait for: all of them when its last life did not end in order, or when they may have acted for
 /// it; any when its own copy does not count. Who is there no NameServer need know yet: it may have just started, too.
-fn slaves(config: &Broker, disk: &dyn Disk) -> Result<(Slaves, Option<Slaves>), StartError> {
-    if first_role(config).0 == Role::Slave {
-        return Ok((Slaves::default(), None));
+fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
+    if initial_role(config).0 == Role::Slave {
+        return Ok((SlavesFile::default(), None));
     }
     let (path, store) = (config.store.slaves_file(), &config.store);
-    let wrong =
+    let to_error =
         |error: std::io::Error| StartError::Epochs { path: path.display().to_string(), reason: error.to_string() };
-    let content = if disk.exists(&path) { disk.read(&path).map_err(wrong)? } else { Vec::new() };
-    let mut slaves = Slaves::from_file(&content);
-    if disk.exists(&store.give_way()) && !(slaves.gives_way && slaves.source.is_none()) {
-        (slaves.gives_way, slaves.source) = (true, None);
+    let content = if disk.exists(&path) { disk.read(&path).map_err(to_error)? } else { Vec::new() };
+    let mut slaves = SlavesFile::from_file(&content);
+    if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
+        (slaves.needs_resync, slaves.source) = (true, None);
         // Before the store is empty: otherwise a crash would leave a master that leads with nothing.
-        disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(wrong)?;
+        disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let waits = slaves.gives_way || !slaves.ids.is_empty() && (joins(config) || disk.exists(&store.abort()));
+    let waits = slaves.needs_resync || !slaves.ids.is_empty() && (has_pre_online_phase(config) || disk.exists(&store.abort()));
     let awaited = waits.then(|| slaves.clone());
     Ok((slaves, awaited))
 }
@@ -376,15 +376,15 @@ fn slaves(config: &Broker, disk: &dyn Disk) -> Result<(Slaves, Option<Slaves>), 
 /// Who wrote which part of the log. A master begins a new epoch with each start: what it may have lost since its followers
 /// last heard of it is told apart by that from what it writes now. One that waits for others does so when it has what they have. `birth` decides
 /// the number of an epoch that begins now. Also returns whether that epoch is missing, because the disk is full.
-fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>) -> Result<(Epochs, bool), StartError> {
+fn load_epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<EpochSeed>) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
-    let wrong = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
+    let to_error = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
     let backup = path.with_extension("bak");
     let read = |path: &Path| match disk.exists(path) {
         false => Ok(None),
         true => {
-            let content = disk.read(path).map_err(|error| wrong(error.to_string()))?;
-            Epochs::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| wrong(error.to_string()))
+            let content = disk.read(path).map_err(|error| to_error(error.to_string()))?;
+            Epochs::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| to_error(error.to_string()))
         }
     };
     let mut epochs = match read(&path) {
@@ -395,21 +395,21 @@ fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>)
     };
     let (first, end) = store.view().log_range();
     // What is behind the end was lost with it.
-    epochs.cut(end + 1);
+    epochs.truncate(end + 1);
     if let Some(birth) = birth {
         if epochs.newest().is_none() && end > first {
             epochs.begin(Epoch { number: 1, start: first });
         }
-        epochs.advance(first);
-        let mut begun = epochs.clone();
-        begun.begin(Epoch { number: epochs.next_number(birth), start: end });
-        match disk.replace(&path, begun.to_file().as_bytes(), Some(&backup)) {
-            Ok(()) => epochs = begun,
+        epochs.trim_before(first);
+        let mut with_new_epoch = epochs.clone();
+        with_new_epoch.begin(Epoch { number: epochs.next_number(birth), start: end });
+        match disk.replace(&path, with_new_epoch.to_file().as_bytes(), Some(&backup)) {
+            Ok(()) => epochs = with_new_epoch,
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(path = %path.display(), %error, "the new epoch is not saved yet; the broker only serves reads until the disk has room");
                 return Ok((epochs, true));
             }
-            Err(error) => return Err(wrong(error.to_string())),
+            Err(error) => return Err(to_error(error.to_string())),
         }
     }
     Ok((epochs, false))
@@ -421,23 +421,23 @@ mod tests {
     use crate::env::SystemDisk;
 
     #[test]
-    fn a_master_waits_for_the_slaves_it_had_when_they_may_know_more() {
+    fn master_waits_for_known_slaves_that_may_be_ahead() {
         const ACTING: &str = "enableSlaveActingMaster = true\ntotalReplicas = 2";
         let check = |keys: &str, files: &[(&str, &str)], expected: Option<&str>| {
-            let folder = tempfile::tempdir().unwrap();
-            let config = crate::broker::testing::broker(folder.path(), keys);
+            let dir = tempfile::tempdir().unwrap();
+            let config = crate::broker::testing::broker(dir.path(), keys);
             for (name, content) in files {
-                SystemDisk.replace(&folder.path().join(name), content.as_bytes(), None).unwrap();
+                SystemDisk.replace(&dir.path().join(name), content.as_bytes(), None).unwrap();
             }
-            let awaited = slaves(&config, &SystemDisk).unwrap().1;
+            let awaited = load_slaves(&config, &SystemDisk).unwrap().1;
             assert_eq!(awaited.map(|slaves| slaves.to_file()).as_deref(), expected, "{keys} {files:?}");
         };
-        let had = ("slaves", "1\n");
-        check("", &[had], None);
-        check("", &[had, ("abort", "")], Some("1\n"));
+        let known_slave = ("slaves", "1\n");
+        check("", &[known_slave], None);
+        check("", &[known_slave, ("abort", "")], Some("1\n"));
         check("", &[("abort", "")], None);
         // It stopped in order, and its slave has acted for it.
-        check(ACTING, &[had], Some("1\n"));
+        check(ACTING, &[known_slave], Some("1\n"));
         check(ACTING, &[], None);
         check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
         // Told again: it may be another one.

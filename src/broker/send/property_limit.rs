@@ -9,7 +9,7 @@ use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
 /// Properties that only inform. No delivery depends on them.
-const INFORMATIVE: [&str; 17] = [
+const INFORMATIONAL_PROPERTIES: [&str; 17] = [
     key::TIMER_DEQUEUE_MS,
     key::TIMER_ENQUEUE_MS,
     key::MIN_OFFSET,
@@ -30,7 +30,7 @@ const INFORMATIVE: [&str; 17] = [
 ];
 
 /// Properties that a message needs only while it waits for delivery.
-const OF_WAITING: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
+const DELAY_PROPERTIES: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
 
 /// The store adds its offset in the lite topic to a message: two separators and at most 15 digits.
 const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
@@ -38,7 +38,7 @@ const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
 /// Removes dispensable properties until the store accepts the message. Returns whether it does.
 ///
 /// A retry that has no room for its delay level goes to its retry topic at once.
-pub(crate) fn fit(message: &mut NewMessage) -> bool {
+pub(crate) fn shrink_to_limit(message: &mut NewMessage) -> bool {
     if message.properties.len() + LITE_OFFSET_BYTES <= properties::LENGTH_MAX {
         return true;
     }
@@ -50,7 +50,7 @@ pub(crate) fn fit(message: &mut NewMessage) -> bool {
     if message.properties.len() <= limit {
         return true;
     }
-    if !shed(&mut text, &INFORMATIVE, limit)
+    if !remove_until_within(&mut text, &INFORMATIONAL_PROPERTIES, limit)
         && *message.topic == *topic_name::SCHEDULE
         && let Some(retry_topic) = properties::get(&text, key::REAL_TOPIC).filter(|topic| topic_name::is_retry(topic))
     {
@@ -58,9 +58,9 @@ pub(crate) fn fit(message: &mut NewMessage) -> bool {
         (message.topic, message.queue) = (retry_topic.into(), QueueId(0));
     }
     if !matches!(&*message.topic, topic_name::SCHEDULE | topic_name::WHEEL_TIMER) {
-        shed(&mut text, &OF_WAITING, limit);
+        remove_until_within(&mut text, &DELAY_PROPERTIES, limit);
     }
-    let fits = shed(&mut text, &[key::RETRY_TOPIC], limit);
+    let fits = remove_until_within(&mut text, &[key::RETRY_TOPIC], limit);
     if fits {
         message.properties = text.into();
     }
@@ -68,7 +68,7 @@ pub(crate) fn fit(message: &mut NewMessage) -> bool {
 }
 
 /// Removes `names` in their order until `text` is within `limit`. Returns whether it is.
-fn shed(text: &mut String, names: &[&str], limit: usize) -> bool {
+fn remove_until_within(text: &mut String, names: &[&str], limit: usize) -> bool {
     for name in names {
         if text.len() > limit {
             properties::remove(text, name);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn has_the_length_and_alphabet_of_javas() {
+    fn ids_have_the_java_format() {
         let mut ids = UniqueIds::new(IpAddr::from([127, 0, 0, 1]), 0x0102_0304_0506_0708);
         let (first, second) = (ids.next(Millis(1)), ids.next(Millis(1)));
         assert_eq!(first, "7F000001010203040506000000010001");

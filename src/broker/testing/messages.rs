@@ -6,7 +6,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::properties;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::store::{NewMessage, Patience, RunLimit};
+use crate::store::{NewMessage, ReadMode, ScanLimit};
 
 /// A broker with the topic `t` of two queues.
 pub(crate) fn bench(lines: &str) -> Bench {
@@ -30,11 +30,11 @@ pub(crate) fn send(bench: &mut Bench, topic: &str, body: &str, given: &[(&str, &
 
 /// The messages of queue 0.
 pub(crate) fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
-    let limit = RunLimit { messages: 1_000, bytes: usize::MAX };
+    let limit = ScanLimit { messages: 1_000, bytes: usize::MAX };
     let run =
-        bench.machine.store.view().read_run(topic, QueueId(0), QueueOffset(0), limit, Patience::MayBlock).unwrap();
+        bench.machine.store.view().scan_queue(topic, QueueId(0), QueueOffset(0), limit, ReadMode::Blocking).unwrap();
     let records = run.entries.into_iter().filter_map(|entry| entry.record);
-    records.map(|bytes| NewMessage::of_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
+    records.map(|bytes| NewMessage::from_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
 }
 
 /// Their bodies, joined.

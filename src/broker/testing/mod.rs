@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::{Broker, Config, Outside};
+use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::codes::request;
@@ -20,21 +20,21 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
-use crate::store::{Append, GetStatus, Job, NewMessage, Options, Patience, Progress, Store, View};
+use crate::store::{Append, GetStatus, Job, NewMessage, Options, ReadMode, Progress, Store, View};
 
 use super::engine::action::Action;
-use super::engine::core::{Core, Loaded};
-use super::engine::event::{Event, Pulled};
-use super::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use super::engine::core::{Core, LoadedMetadata};
+use super::engine::event::{Event, PullCompleted};
+use super::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
 use super::metadata::table::Table as _;
-use super::metrics::collector::Seen;
-use super::metrics::lag::Places;
+use super::metrics::collector::SnapshotBuilder;
+use super::metrics::lag::SeriesSlots;
 use super::metrics::snapshot::Snapshot;
 use super::pull::handler;
 use super::runtime::readers;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::metrics::handler::pairs;
+use crate::broker::metrics::handler::topic_group_count;
 
 /// Noon of some day.
 pub(super) const START: Millis = Millis(1_700_000_000_000);
@@ -78,7 +78,7 @@ pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
         "[[broker]]\nbrokerName = \"b\"\nbrokerClusterName = \"c\"\nlistenPort = 10911\nstorePathRootDir = {root:?}\n\
          mappedFileSizeCommitLog = 1048576\nmaxMessageSize = 2048\n{lines}\n"
     );
-    let outside = Outside {
+    let outside = HostEnv {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
         local_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -91,7 +91,7 @@ pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
     }
 }
 
-fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &Loaded, now: Now) -> Machine {
+fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetadata, now: Now) -> Machine {
     let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
     let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
     let store = Store::open(options, Arc::clone(disk), now, &Progress::default()).unwrap();
@@ -132,7 +132,7 @@ impl Bench {
         let config = broker(folder.path(), lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let mut bench = Bench {
-            machine: open(config, &disk, &Loaded::default(), STARTED),
+            machine: open(config, &disk, &LoadedMetadata::default(), STARTED),
             now: STARTED,
             replies: Vec::new(),
             outside: Vec::new(),
@@ -158,7 +158,7 @@ impl Bench {
     pub(super) fn reopen(self) -> Bench {
         let Bench { machine: Machine { core, store, .. }, .. } = self;
         let config = Arc::clone(&core.turn.config);
-        let loaded = Loaded { topics: Some(core.catalogue.topics.to_json()), ..Loaded::default() };
+        let loaded = LoadedMetadata { topics: Some(core.metadata.topics.to_json()), ..LoadedMetadata::default() };
         drop((core, store));
         let machine = open(config, &self.disk, &loaded, self.now);
         let mut bench = Bench { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
@@ -211,14 +211,14 @@ impl Bench {
 
     /// Its figures, as a scrape sees them.
     pub(super) fn snapshot(&mut self) -> Snapshot {
-        let (snapshot, cursor) = self.machine.core.snapshot(self.now);
-        let mut places = Places::default();
+        let (snapshot, cursor) = self.machine.core.begin_snapshot(self.now);
+        let mut places = SeriesSlots::default();
         let (mut seen, mut next) =
-            (Seen::new(snapshot, pairs(&self.machine.core.consumption), &mut places), Some(cursor));
+            (SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut places), Some(cursor));
         while let Some(cursor) = next {
-            let (piece, rest) = self.machine.core.look(cursor);
+            let (piece, rest) = self.machine.core.next_chunk(cursor);
             next = rest;
-            seen.add(piece, &self.machine.store.view(), Patience::MayBlock);
+            seen.add(piece, &self.machine.store.view(), ReadMode::Blocking);
         }
         seen.finish().0
     }
@@ -344,27 +344,27 @@ struct Surroundings<'a> {
 }
 
 impl Host for Surroundings<'_> {
-    fn write<T>(&mut self, _: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
+    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         self.did_something = true;
         (work(), self.append_takes)
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<Before>) {
+    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
         let result = if self.disk_works { Ok(()) } else { Err("no space".to_owned()) };
         self.written.push(file);
         self.news.push(Event::Persisted { file, result });
     }
 
-    fn run(&mut self, job: Job) {
+    fn submit_job(&mut self, job: Job) {
         self.jobs.push(job);
     }
 
-    fn act(&mut self, _: &Core, action: Action) {
+    fn execute(&mut self, _: &Core, action: Action) {
         self.did_something = true;
         let event = match action {
             Action::Reply { to, response } => return self.reply(to, response),
             Action::Query { to, query } => {
-                let response = query.run(&self.view, Patience::MayBlock).unwrap();
+                let response = query.run(&self.view, ReadMode::Blocking).unwrap();
                 return self.reply(to, response);
             }
             Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
@@ -386,29 +386,29 @@ impl Surroundings<'_> {
 
     /// What readers do beside the machine.
     fn read(&mut self, action: Action) -> Result<Event, Box<Action>> {
-        let (view, patience) = (&self.view, Patience::MayBlock);
+        let (view, patience) = (&self.view, ReadMode::Blocking);
         *self.reads += usize::from(matches!(action, Action::Pull { .. } | Action::Scan(_)));
         Ok(match action {
             Action::Pull { pull } => {
                 let batch = readers::read_batch(view, &pull, patience).unwrap();
                 if batch.read.status != GetStatus::Found {
-                    return Ok(Event::NothingPulled { pull, read: batch.read });
+                    return Ok(Event::PullEmpty { pull, read: batch.read });
                 }
                 let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-                self.replies.push((pull.to, handler::answer(&pull, &batch.read, batch.records)));
-                Event::Pulled(Pulled { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes })
+                self.replies.push((pull.to, handler::pull_response(&pull, &batch.read, batch.records)));
+                Event::PullCompleted(PullCompleted { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes })
             }
             Action::ReadRecord { at, then } => {
                 let record = view.record_at(at, patience).map_err(|error| error.to_string());
                 Event::RecordRead { then, record }
             }
             Action::ReadDelayed { level, from } => {
-                let units = readers::delayed_units(view, level, from, patience).map_err(|error| error.to_string());
-                Event::DelayedRead { level, from, units }
+                let units = readers::read_delayed_entries(view, level, from, patience).map_err(|error| error.to_string());
+                Event::DelayedRead { level, from, entries: units }
             }
             Action::Scan(scan) => scan.run(view),
             Action::FindOffsets { search } => {
-                let offsets = readers::offsets_of_time(view, &search, patience).map_err(|error| error.to_string());
+                let offsets = readers::offsets_by_time(view, &search, patience).map_err(|error| error.to_string());
                 Event::OffsetsFound { search, offsets }
             }
             action => return Err(Box::new(action)),

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::TransactionEffect;
-use super::reader::{Fate, Place, Stored, Wanted};
-use super::recently_ended::Ended;
-use super::records::{Fingerprint, Given, Pending};
-use super::table::Half;
-use super::{Destination, Duty, Step, Transactions, Written};
+use super::reader::{TransactionOutcome, HalfLookup, StoredHalf, ReadTarget};
+use super::recently_ended::EndedTransaction;
+use super::records::{Fingerprint, TransactionProperties, PendingMessage};
+use super::table::OpenHalf;
+use super::{ResolveDestination, TransactionRole, WriteKind, Transactions, TransactionWrite};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
@@ -32,7 +32,7 @@ pub enum Decision {
 
 /// A producer's word on a half message.
 #[derive(Clone, Debug)]
-pub struct End {
+pub struct EndRequest {
     /// What is to become of it.
     pub decision: Decision,
     /// Its place in the queue.
@@ -42,7 +42,7 @@ pub struct End {
     /// `transactionId` and `msgId`: one of them is its `UNIQ_KEY`, unless the first is empty.
     pub ids: [ShortText; 2],
     /// Whether the producer was asked.
-    pub answers_check: bool,
+    pub is_check_response: bool,
 }
 
 /// A request about one half message.
@@ -51,24 +51,24 @@ pub struct Request {
     /// Who waits.
     pub to: RequestId,
     /// Whether the answer is read.
-    pub is_awaited: bool,
+    pub expects_response: bool,
     /// Where the half message lies.
     pub physical: PhysicalOffset,
     /// How it ends; none when an operator wants it to be checked again.
-    pub end: Option<End>,
+    pub end: Option<EndRequest>,
 }
 
 /// What a request that is not refused comes to.
-enum Effect {
+enum Disposition {
     /// The response follows an append.
-    Appends,
+    Appending,
     /// The transaction has ended that way before.
-    Repeats,
+    Duplicate,
 }
 
 impl Request {
-    fn written(&self, ends: Option<Half>, step: Step) -> Written {
-        Written { to: Some(self.to), is_awaited: self.is_awaited, ends, step }
+    fn pending_write(&self, closed_half: Option<OpenHalf>, step: WriteKind) -> TransactionWrite {
+        TransactionWrite { to: Some(self.to), expects_response: self.expects_response, closed_half, kind: step }
     }
 }
 
@@ -77,20 +77,20 @@ impl Transactions {
     ///
     /// # Errors
     /// When it does not fit the half message that it names.
-    pub fn request(
+    pub fn handle_request(
         &mut self,
         turn: &Turn,
         request: Request,
-        destination: Destination<'_>,
+        destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
-        let kept = open.and_then(|offset| self.table.take_kept(offset));
-        if let (Some(end), Some(half)) = (&request.end, kept) {
-            check_end(turn, end, &half)?;
-            self.end(turn, (&request, end), *half, (open, None), destination, effects)?;
+        let cached = open.and_then(|offset| self.table.take_cached(offset));
+        if let (Some(end), Some(half)) = (&request.end, cached) {
+            validate_end(turn, end, &half)?;
+            self.end_transaction(turn, (&request, end), *half, (open, None), destination, effects)?;
         } else {
-            effects.push(self.read_named(request));
+            effects.push(self.read_requested_half(request));
         }
         Ok(())
     }
@@ -99,11 +99,11 @@ impl Transactions {
         self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
     }
 
-    fn read_named(&self, request: Request) -> TransactionEffect {
+    fn read_requested_half(&self, request: Request) -> TransactionEffect {
         let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
-        let place =
-            Place { physical: request.physical, with_fate: open.is_none_or(|half| half.is_inherited && half.is_copy) };
-        self.read(Wanted::Named(Box::new(request), place))
+        let lookup =
+            HalfLookup { physical: request.physical, needs_outcome: open.is_none_or(|half| half.is_inherited && half.is_copy) };
+        self.read(ReadTarget::Requested(Box::new(request), lookup))
     }
 
     pub(super) fn park(&mut self, request: Request, effects: &mut dyn Effects<TransactionEffect>) {
@@ -116,36 +116,36 @@ impl Transactions {
 
     pub(super) fn release_parked(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
         for request in std::mem::take(&mut self.parked) {
-            effects.push(if self.duty == Duty::Leads {
-                self.read_named(request)
+            effects.push(if self.role == TransactionRole::Leader {
+                self.read_requested_half(request)
             } else {
-                let error = Error::SlaveDoesNotSettle { broker: turn.identity.name.clone() };
+                let error = Error::MasterOnlyOperation { broker: turn.identity.name.clone() };
                 TransactionEffect::Reply { to: request.to, response: error.to_response() }
             });
         }
     }
 
     /// The half message of a request was read. Returns the request if it repeats a decision that is in the log.
-    pub(super) fn named_read(
+    pub(super) fn on_requested_half_read(
         &mut self,
         turn: &Turn,
         request: Request,
-        stored: Result<Option<Box<Stored>>, String>,
-        destination: Destination<'_>,
+        stored: Result<Option<Box<StoredHalf>>, String>,
+        destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
-        let outcome = match stored {
+        let result = match stored {
             Ok(Some(stored)) => self.decide(turn, &request, *stored, destination, effects),
             Ok(None) => {
-                Err(wrong(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
+                Err(invalid_request(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
             }
             Err(reason) => Err(Error::Read { reason }),
         };
-        match outcome {
-            Ok(Effect::Appends) => {}
-            Ok(Effect::Repeats) if self.recent.are_written() => return Some(request),
+        match result {
+            Ok(Disposition::Appending) => {}
+            Ok(Disposition::Duplicate) if self.recently_ended.are_all_written() => return Some(request),
             // The append of the first decision may still fail.
-            Ok(Effect::Repeats) => self.park(request, effects),
+            Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
                 tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
                 effects.push(TransactionEffect::Reply { to: request.to, response: error.to_response() });
@@ -158,101 +158,101 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         request: &Request,
-        stored: Stored,
-        destination: Destination<'_>,
+        stored: StoredHalf,
+        destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
-    ) -> Result<Effect, Error> {
-        let Stored { offset, message, fingerprint, fate } = stored;
-        let named = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
+    ) -> Result<Disposition, Error> {
+        let StoredHalf { offset, message, fingerprint, outcome } = stored;
+        let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
         let open = self.open_at(offset, request.physical).or_else(|| Some(self.table.copy_of(fingerprint)?.offset));
-        let fate = match (open, named) {
+        let outcome = match (open, half_offset) {
             // Java may have copied it after its commit.
-            (Some(_), _) if fate == Fate::Committed => fate,
-            (Some(_), _) => Fate::Unknown,
-            (None, Some(_)) => fate.max(self.recent.fate(named, fingerprint)),
-            (None, None) => fate.max(self.recent.fate(named, fingerprint)).max(Fate::GivenUp),
+            (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
+            (Some(_), _) => TransactionOutcome::Unknown,
+            (None, Some(_)) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)),
+            (None, None) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)).max(TransactionOutcome::GivenUp),
         };
-        let is_undecided = fate == Fate::GivenUp || fate == Fate::Unknown && open.is_some();
+        let is_undecided = outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open.is_some();
         let Some(end) = &request.end else {
             if !is_undecided {
-                return Err(closed(fate));
+                return Err(already_ended_error(outcome));
             }
-            let given = Given::of(&message.properties);
-            destination(given.topic, given.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
-            let copy = self.forms.copy(turn, message, 0);
-            let step = Step::Copy { copy: Box::new(copy.clone()), fingerprint, asks: false };
-            let ends = open.and_then(|offset| self.table.remove(offset));
-            self.write(turn, Some(copy), request.written(ends, step), effects);
-            return Ok(Effect::Appends);
+            let props = TransactionProperties::parse(&message.properties);
+            destination(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
+            let copy = self.record_builder.copy_half(turn, message, 0);
+            let step = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
+            let closed_half = open.and_then(|offset| self.table.remove(offset));
+            self.write(turn, Some(copy), request.pending_write(closed_half, step), effects);
+            return Ok(Disposition::Appending);
         };
-        if named != Some(end.offset) {
-            return Err(wrong("The transaction state table offset wrong"));
+        if half_offset != Some(end.offset) {
+            return Err(invalid_request("The transaction state table offset wrong"));
         }
-        let half = Pending::of(turn, message);
-        check_end(turn, end, &half)?;
+        let half = PendingMessage::from_half(turn, message);
+        validate_end(turn, end, &half)?;
         if is_undecided {
-            self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, effects)?;
-            return Ok(Effect::Appends);
+            self.end_transaction(turn, (request, end), half, (open, Some(fingerprint)), destination, effects)?;
+            return Ok(Disposition::Appending);
         }
-        let agrees = (end.decision == Decision::Commit) == (fate == Fate::Committed);
-        if agrees { Ok(Effect::Repeats) } else { Err(closed(fate)) }
+        let agrees = (end.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
+        if agrees { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
     /// Ends a transaction that is `open` there, or was given up.
-    fn end(
+    fn end_transaction(
         &mut self,
         turn: &Turn,
-        (request, end): (&Request, &End),
-        mut half: Pending,
+        (request, end): (&Request, &EndRequest),
+        mut half: PendingMessage,
         (open, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
-        destination: Destination<'_>,
+        destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         if end.decision == Decision::Commit {
             let message = &mut half.message;
             message.queue = destination(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
         }
-        let ends = open.and_then(|offset| self.table.remove(offset));
-        let (topic, ended) = (Arc::clone(&half.message.topic), |fate| Ended { half: end.offset, fingerprint, fate });
+        let closed_half = open.and_then(|offset| self.table.remove(offset));
+        let (topic, ended) = (Arc::clone(&half.message.topic), |outcome| EndedTransaction { half_offset: end.offset, fingerprint, outcome });
         let (message, step) = match end.decision {
-            Decision::Rollback => (None, Step::Rollback { topic, ended: ended(Fate::RolledBack) }),
+            Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
-                let step = Step::Commit { topic, born: half.message.born, ended: ended(Fate::Committed) };
-                (Some(half.committed(request.physical)), step)
+                let step = WriteKind::Commit { topic, born: half.message.born, ended: ended(TransactionOutcome::Committed) };
+                (Some(half.into_committed(request.physical)), step)
             }
         };
-        self.write(turn, message, request.written(ends, step), effects);
+        self.write(turn, message, request.pending_write(closed_half, step), effects);
         Ok(())
     }
 }
 
 /// Whether the word fits the half message.
-fn check_end(turn: &Turn, end: &End, half: &Pending) -> Result<(), Error> {
+fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
     if half.group != end.group {
-        return Err(wrong("The producer group wrong"));
+        return Err(invalid_request("The producer group wrong"));
     }
     // After a log has lost its end, another transaction may lie at the same place.
     if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
-        return Err(wrong(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
+        return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
-    let is_over =
+    let has_expired =
         |immunity: i64| turn.time.wall.since(half.message.born) > immunity.max(turn.config.transactions.timeout_millis);
-    if !end.answers_check && half.immunity_millis.is_some_and(is_over) {
+    if !end.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
     }
     Ok(())
 }
 
 /// The refusal to change a transaction that has ended.
-fn closed(fate: Fate) -> Error {
-    let why = match fate {
-        Fate::Committed => "it is committed",
-        Fate::RolledBack => "it is rolled back",
-        Fate::GivenUp | Fate::Unknown => "it has ended, or another broker has taken it over",
+fn already_ended_error(outcome: TransactionOutcome) -> Error {
+    let why = match outcome {
+        TransactionOutcome::Committed => "it is committed",
+        TransactionOutcome::RolledBack => "it is rolled back",
+        TransactionOutcome::GivenUp | TransactionOutcome::Unknown => "it has ended, or another broker has taken it over",
     };
     Error::TransactionClosed { why }
 }
 
-fn wrong(reason: &str) -> Error {
+fn invalid_request(reason: &str) -> Error {
     Error::Failed { reason: reason.to_owned() }
 }

@@ -47,123 +47,123 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset}
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
-pub use super::metrics::transactions::{Counts, FINISH_MILLIS_BOUNDS};
-use checker::Rounds;
+pub use super::metrics::transactions::{TransactionCounts, FINISH_MILLIS_BOUNDS};
+use checker::Checker;
 use checkpoint::Checkpoints;
-pub use checkpoint::{GROUP, Positions};
-pub use end_transaction::{Decision, End, Request};
-pub use reader::Found;
-use recently_ended::{Ended, RecentEnds};
-use records::{Fingerprint, Forms, Pending};
+pub use checkpoint::{GROUP, CheckpointOffsets};
+pub use end_transaction::{Decision, EndRequest, Request};
+pub use reader::TransactionReadResult;
+use recently_ended::{EndedTransaction, RecentlyEnded};
+use records::{Fingerprint, RecordBuilder, PendingMessage};
 use replay::Replay;
-use table::{Half, Table};
+use table::{OpenHalf, OpenHalfTable};
 
 /// Transactions that may be open; more are refused.
 const OPEN_MAX: usize = 1_000_000;
 
 /// What a broker does about the transactions in its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Duty {
+pub enum TransactionRole {
     /// Nothing: they are another one's.
     #[default]
     None,
     /// It ends them, and asks producers.
-    Leads,
+    Leader,
     /// It acts for its master and cannot write: it hands them to another master.
-    Acts,
+    ActingMaster,
 }
 
 /// The open transactions of a broker.
 #[derive(Default)]
 pub struct Transactions {
-    duty: Duty,
+    role: TransactionRole,
     /// Counts changes of the duty: what was read for an earlier one says nothing.
     generation: u64,
     /// Until the table has what was in the log when the duty began.
     replay: Option<Replay>,
-    table: Table,
-    rounds: Rounds,
+    table: OpenHalfTable,
+    checker: Checker,
     checkpoints: Checkpoints,
-    forms: Forms,
+    record_builder: RecordBuilder,
     /// Requests that wait until the table is complete.
     parked: Vec<Request>,
-    recent: RecentEnds,
+    recently_ended: RecentlyEnded,
     /// Half messages whose copy is with the store.
-    copying: usize,
+    copies_in_flight: usize,
 }
 
 /// An append of this part.
 #[derive(Debug)]
-pub struct Written {
+pub struct TransactionWrite {
     /// Who waits for it.
     pub to: Option<RequestId>,
     /// Whether somebody reads the answer, so that it must be safe.
-    pub is_awaited: bool,
+    pub expects_response: bool,
     /// The half message that it ends, out of the table meanwhile.
-    ends: Option<Half>,
-    step: Step,
+    closed_half: Option<OpenHalf>,
+    kind: WriteKind,
 }
 
 #[derive(Debug)]
-enum Step {
+enum WriteKind {
     Commit {
         topic: Arc<str>,
         born: Millis,
-        ended: Ended,
+        ended: EndedTransaction,
     },
     Rollback {
         topic: Arc<str>,
-        ended: Ended,
+        ended: EndedTransaction,
     },
     Copy {
         copy: Box<NewMessage>,
         fingerprint: Fingerprint,
-        asks: bool,
+        sends_check: bool,
     },
-    GiveUp(Ended),
+    GiveUp(EndedTransaction),
     /// Operations alone, for what has ended before.
-    Mark,
+    OpRecordOnly,
 }
 
-impl Step {
-    fn ended(&self) -> Option<Ended> {
+impl WriteKind {
+    fn ended(&self) -> Option<EndedTransaction> {
         match self {
-            Step::Commit { ended, .. } | Step::Rollback { ended, .. } | Step::GiveUp(ended) => Some(*ended),
-            Step::Copy { .. } | Step::Mark => None,
+            WriteKind::Commit { ended, .. } | WriteKind::Rollback { ended, .. } | WriteKind::GiveUp(ended) => Some(*ended),
+            WriteKind::Copy { .. } | WriteKind::OpRecordOnly => None,
         }
     }
 }
 
-impl Written {
-    fn of_broker(ends: Option<Half>, step: Step) -> Written {
-        Written { to: None, is_awaited: false, ends, step }
+impl TransactionWrite {
+    fn internal(closed_half: Option<OpenHalf>, kind: WriteKind) -> TransactionWrite {
+        TransactionWrite { to: None, expects_response: false, closed_half, kind }
     }
 
     /// The topic in which a message becomes readable.
     #[must_use]
-    pub fn commits(&self) -> Option<&Arc<str>> {
-        if let Step::Commit { topic, .. } = &self.step { Some(topic) } else { None }
+    pub fn committed_topic(&self) -> Option<&Arc<str>> {
+        if let WriteKind::Commit { topic, .. } = &self.kind { Some(topic) } else { None }
     }
 
     /// Whether it only moves a half message to the end of the log.
     #[must_use]
-    pub fn copies_forward(&self) -> bool {
-        self.to.is_none() && matches!(self.step, Step::Copy { asks: false, .. })
+    pub fn is_copy_forward(&self) -> bool {
+        self.to.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
     }
 
     /// Whether a transaction is given up.
     #[must_use]
-    pub fn gives_up(&self) -> bool {
-        matches!(self.step, Step::GiveUp(_))
+    pub fn is_give_up(&self) -> bool {
+        matches!(self.kind, WriteKind::GiveUp(_))
     }
 }
 
 /// A half message on its way into the log.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct PreparedHalf {
     topic: Arc<str>,
-    quiet_millis: i64,
-    kept: Option<Box<Pending>>,
+    check_delay_millis: i64,
+    cached: Option<Box<PendingMessage>>,
 }
 
 impl Transactions {
@@ -171,7 +171,7 @@ impl Transactions {
     ///
     /// # Errors
     /// When transactions are switched off, or too many are open.
-    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<Prepared, Error> {
+    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<PreparedHalf, Error> {
         if turn.config.requests.reject_transaction {
             return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
         }
@@ -181,24 +181,24 @@ impl Transactions {
             });
         }
         let topic = Arc::clone(&message.topic);
-        let pending = self.forms.make_half(message, group)?;
-        let quiet_millis = quiet_millis(turn, pending.immunity_millis);
-        Ok(Prepared { topic, quiet_millis, kept: self.table.to_keep(pending) })
+        let pending = self.record_builder.make_half(message, group)?;
+        let check_delay_millis = check_delay_millis(turn, pending.immunity_millis);
+        Ok(PreparedHalf { topic, check_delay_millis, cached: self.table.to_cached(pending) })
     }
 
     /// The half message is in the log.
-    pub fn prepared(&mut self, turn: &Turn, prepared: Prepared, appended: &Appended) {
+    pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
         // A duty that begins later in this turn finds it there.
-        if self.duty == Duty::Leads {
-            let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.quiet_millis));
-            self.table.insert(Half { kept: prepared.kept, ..half });
+        if self.role == TransactionRole::Leader {
+            let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
+            self.table.insert(OpenHalf { cached: prepared.cached, ..half });
         }
     }
 
-    fn new_half(&mut self, topic: Arc<str>, appended: &Appended, due: Moment) -> Half {
-        self.checkpoints.saw(appended.queue_offset);
+    fn new_half(&mut self, topic: Arc<str>, appended: &Appended, due: Moment) -> OpenHalf {
+        self.checkpoints.observe_half(appended.queue_offset);
         let physical = appended.physical.first().copied().unwrap_or(PhysicalOffset(0));
-        Half::new(topic, (appended.queue_offset, physical), self.checkpoints.operations(), due)
+        OpenHalf::new(topic, (appended.queue_offset, physical), self.checkpoints.max_op_offset(), due)
     }
 
     /// Appends a message, if there is one, and behind it the operation of the half message that it ends.
@@ -206,126 +206,126 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         message: Option<NewMessage>,
-        written: Written,
+        written: TransactionWrite,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        let open = written.ends.as_ref().map(|half| half.offset);
-        let operation = match written.step {
+        let open = written.closed_half.as_ref().map(|half| half.offset);
+        let op_record = match written.kind {
             // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
-            Step::Rollback { ended: Ended { half, fingerprint: Some(fingerprint), .. }, .. } => {
-                Some(records::as_rollback(self.forms.operation(turn, &[open.unwrap_or(half)]), fingerprint))
+            WriteKind::Rollback { ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. }, .. } => {
+                Some(records::as_rollback(self.record_builder.op_record(turn, &[open.unwrap_or(half)]), fingerprint))
             }
-            _ => open.map(|offset| self.forms.operation(turn, &[offset])),
+            _ => open.map(|offset| self.record_builder.op_record(turn, &[offset])),
         };
-        if let Some(ended) = written.step.ended() {
-            self.recent.begin(ended);
+        if let Some(ended) = written.kind.ended() {
+            self.recently_ended.begin(ended);
         }
-        self.copying += usize::from(matches!(written.step, Step::Copy { .. }));
-        let messages = match (message, operation) {
-            (Some(message), Some(operation)) => vec![message, operation].into(),
-            (message, operation) => message.or(operation).into_iter().collect(),
+        self.copies_in_flight += usize::from(matches!(written.kind, WriteKind::Copy { .. }));
+        let messages = match (message, op_record) {
+            (Some(message), Some(op_record)) => vec![message, op_record].into(),
+            (message, op_record) => message.or(op_record).into_iter().collect(),
         };
         let messages = Append { messages };
         effects.push(TransactionEffect::Append { messages, written: Box::new(written) });
     }
 
     /// An append has ended; without a place it has failed, and its transaction is open as before.
-    pub fn written(&mut self, turn: &Turn, written: Written, appended: Option<&Appended>) {
-        self.copying -= usize::from(matches!(written.step, Step::Copy { .. }));
-        if let Some(ended) = written.step.ended() {
-            self.recent.finish(ended, appended.is_some());
+    pub fn on_write_done(&mut self, turn: &Turn, written: TransactionWrite, appended: Option<&Appended>) {
+        self.copies_in_flight -= usize::from(matches!(written.kind, WriteKind::Copy { .. }));
+        if let Some(ended) = written.kind.ended() {
+            self.recently_ended.finish(ended, appended.is_some());
         }
         let Some(appended) = appended else {
-            return written.ends.into_iter().for_each(|half| self.table.insert(half));
+            return written.closed_half.into_iter().for_each(|half| self.table.insert(half));
         };
-        self.checkpoints.changed();
-        match (written.step, written.ends) {
-            (Step::Commit { topic, born, .. }, _) => self.table.counts.of(&topic).commit(turn.time.wall.since(born)),
-            (Step::Rollback { topic, .. }, _) => self.table.counts.of(&topic).rollbacks += 1,
-            (Step::GiveUp(_), Some(half)) => self.table.counts.of(&half.topic).given_up += 1,
-            (Step::Copy { copy, fingerprint, asks }, ends) => {
-                let topic = ends.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
+        self.checkpoints.mark_changed();
+        match (written.kind, written.closed_half) {
+            (WriteKind::Commit { topic, born, .. }, _) => self.table.counts.counts_mut(&topic).record_commit(turn.time.wall.since(born)),
+            (WriteKind::Rollback { topic, .. }, _) => self.table.counts.counts_mut(&topic).rollbacks += 1,
+            (WriteKind::GiveUp(_), Some(half)) => self.table.counts.counts_mut(&half.topic).discarded += 1,
+            (WriteKind::Copy { copy, fingerprint, sends_check }, closed_half) => {
+                let topic = closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
                 let half = self.new_half(topic, appended, turn.time.steady);
-                self.table.insert(Half { fingerprint: Some(fingerprint), is_copy: true, ..half });
-                if asks {
-                    self.rounds.ask_when_shown(*copy, appended);
+                self.table.insert(OpenHalf { fingerprint: Some(fingerprint), is_copy: true, ..half });
+                if sends_check {
+                    self.checker.queue_check(*copy, appended);
                 }
             }
-            (Step::GiveUp(_) | Step::Mark, _) => {}
+            (WriteKind::GiveUp(_) | WriteKind::OpRecordOnly, _) => {}
         }
     }
 
     /// What time and a change of the duty bring. `saved` gives the offsets of [`GROUP`].
-    pub fn upkeep(
+    pub fn maintain(
         &mut self,
         turn: &Turn,
-        duty: Duty,
-        saved: impl FnOnce() -> Positions,
+        role: TransactionRole,
+        saved: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        if duty != self.duty {
-            self.take_up(turn, duty);
+        if role != self.role {
+            self.change_role(turn, role);
         }
         if self.replay.is_some() {
-            self.go_on_replaying(turn, saved, effects);
+            self.continue_replay(turn, saved, effects);
         }
         if self.replay.is_none() {
             self.release_parked(turn, effects);
-            self.go_round(turn, effects);
+            self.run_check_round(turn, effects);
         }
     }
 
-    fn take_up(&mut self, turn: &Turn, duty: Duty) {
-        self.duty = duty;
+    fn change_role(&mut self, turn: &Turn, role: TransactionRole) {
+        self.role = role;
         self.generation += 1;
         self.table.clear();
-        self.recent.clear();
-        self.rounds = Rounds::new(turn);
+        self.recently_ended.clear();
+        self.checker = Checker::new(turn);
         self.checkpoints = Checkpoints::default();
-        self.replay = match duty {
-            Duty::None => None,
-            Duty::Leads => Some(Replay::up_to(turn.view.log_range().1)),
-            Duty::Acts => Some(Replay::up_to(turn.view.dispatched())),
+        self.replay = match role {
+            TransactionRole::None => None,
+            TransactionRole::Leader => Some(Replay::up_to(turn.view.log_range().1)),
+            TransactionRole::ActingMaster => Some(Replay::up_to(turn.view.dispatched())),
         };
     }
 
     /// A read has ended. Returns a request that repeats an earlier decision: it succeeds once the log is safe up to its present end.
-    pub fn found(
+    pub fn on_read_done(
         &mut self,
         turn: &Turn,
-        found: Found,
-        destination: Destination<'_>,
+        result: TransactionReadResult,
+        destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
-        let is_current = found.generation == self.generation;
-        match found.what {
-            reader::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, effects),
-            reader::What::Named(request, half) => return self.named_read(turn, *request, half, destination, effects),
+        let is_current = result.generation == self.generation;
+        match result.payload {
+            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_complete() => self.park(*request, effects),
+            reader::ReadPayload::Requested(request, half) => return self.on_requested_half_read(turn, *request, half, destination, effects),
             _ if !is_current => {}
-            reader::What::Log(piece) => self.replayed(turn, piece, effects),
-            reader::What::Due(halves) => self.due_read(turn, halves, destination, effects),
+            reader::ReadPayload::Log(chunk) => self.on_chunk_read(turn, chunk, effects),
+            reader::ReadPayload::Due(halves) => self.on_due_halves_read(turn, halves, destination, effects),
         }
         None
     }
 
     /// Whether what is not in the table is not open.
     fn is_complete(&self) -> bool {
-        self.duty == Duty::Leads && self.replay.is_none() && self.copying == 0
+        self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
     }
 
-    /// When [`Transactions::upkeep`] has something to do.
+    /// When [`Transactions::maintain`] has something to do.
     #[must_use]
     pub fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
         if let Some(replay) = &self.replay {
             return replay.next_deadline(turn);
         }
-        let round = self.rounds.next_deadline().filter(|_| !self.table.is_empty());
-        [round, self.rounds.checks_deadline(turn), self.checkpoints.next_deadline()].into_iter().flatten().min()
+        let round = self.checker.next_deadline().filter(|_| !self.table.is_empty());
+        [round, self.checker.checks_deadline(turn), self.checkpoints.next_deadline()].into_iter().flatten().min()
     }
 
     /// What has become of transactions, by topic; without a name, of all topics that have no counts of their own.
     #[must_use]
-    pub fn counts(&self) -> Vec<(Option<Arc<str>>, Counts)> {
+    pub fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         self.table.counts.all()
     }
 
@@ -337,10 +337,10 @@ impl Transactions {
 
 /// Given a topic, a queue and the position of a half message: the queue for its commit, none if the topic was deleted since, or an error while that is
 /// not known.
-pub type Destination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
+pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
 /// How long rounds leave a new half message alone. A longer immunity only keeps them from asking.
-fn quiet_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
+fn check_delay_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
     turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
 }
 
@@ -356,12 +356,12 @@ pub enum TransactionEffect {
     },
     /// Read the store outside the turn.
     Scan(Arc<dyn Scan>),
-    /// Append records to the commit log. The result goes to [`Transactions::written`].
+    /// Append records to the commit log. The result goes to [`Transactions::on_write_done`].
     Append {
         /// The records.
         messages: Append,
         /// What they are for.
-        written: Box<Written>,
+        written: Box<TransactionWrite>,
     },
     /// Hand an open transaction to another master.
     Escape {

@@ -6,62 +6,62 @@ use super::TransactionEffect;
 use super::Transactions;
 use super::end_transaction::Request;
 use super::records::Fingerprint;
-use super::replay::{self, Piece, Start};
+use super::replay::{self, ReplayChunk, ReplayStart};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::{KeyQuery, NewMessage, Patience, ReadError, View};
+use crate::store::{KeyQuery, NewMessage, ReadMode, ReadError, View};
 
 /// A read for a round ends with the body that reaches so many bytes.
 const DUE_BYTES_MAX: usize = 1 << 20;
 
 /// A half message to read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct HalfLookup {
     pub(super) physical: PhysicalOffset,
     /// Whether the index is asked what has become of it.
-    pub(super) with_fate: bool,
+    pub(super) needs_outcome: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Wanted {
-    Log(Start, PhysicalOffset),
-    Named(Box<Request>, Place),
-    Due(Vec<(QueueOffset, Place)>),
+pub(super) enum ReadTarget {
+    Log(ReplayStart, PhysicalOffset),
+    Requested(Box<Request>, HalfLookup),
+    Due(Vec<(QueueOffset, HalfLookup)>),
 }
 
 /// The end of a read.
 #[derive(Debug)]
-pub struct Found {
+pub struct TransactionReadResult {
     pub(super) generation: u64,
-    pub(super) what: What,
+    pub(super) payload: ReadPayload,
 }
 
 /// Half messages of a round; none where the log has it no more.
-pub(super) type DueHalves = Vec<(QueueOffset, Option<Stored>)>;
+pub(super) type DueHalves = Vec<(QueueOffset, Option<StoredHalf>)>;
 
 #[derive(Debug)]
-pub(super) enum What {
-    Log(Result<Piece, String>),
-    Named(Box<Request>, Result<Option<Box<Stored>>, String>),
+pub(super) enum ReadPayload {
+    Log(Result<ReplayChunk, String>),
+    Requested(Box<Request>, Result<Option<Box<StoredHalf>>, String>),
     Due(Result<DueHalves, String>),
 }
 
 /// A half message, or one that was given up.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredHalf {
     pub(super) offset: QueueOffset,
     pub(super) message: NewMessage,
     pub(super) fingerprint: Fingerprint,
-    pub(super) fate: Fate,
+    pub(super) outcome: TransactionOutcome,
 }
 
 /// How a transaction has ended. Where several apply, the greatest counts: one that was given up may be decided later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fate {
+pub(super) enum TransactionOutcome {
     /// Open, handed over, or rolled back before it was ever read; or the index was not asked, or is switched off.
     Unknown,
     GivenUp,
@@ -70,47 +70,47 @@ pub(super) enum Fate {
 }
 
 #[derive(Debug)]
-struct Read {
+struct TransactionScan {
     generation: u64,
-    wanted: Wanted,
+    target: ReadTarget,
 }
 
 impl Transactions {
-    pub(super) fn read(&self, wanted: Wanted) -> TransactionEffect {
-        TransactionEffect::Scan(Arc::new(Read { generation: self.generation, wanted }))
+    pub(super) fn read(&self, target: ReadTarget) -> TransactionEffect {
+        TransactionEffect::Scan(Arc::new(TransactionScan { generation: self.generation, target }))
     }
 }
 
-impl Read {
-    fn event(&self, what: What) -> Event {
-        Event::TransactionsRead(Box::new(Found { generation: self.generation, what }))
+impl TransactionScan {
+    fn event(&self, payload: ReadPayload) -> Event {
+        Event::TransactionsRead(Box::new(TransactionReadResult { generation: self.generation, payload }))
     }
 }
 
-impl Scan for Read {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        Ok(self.event(match &self.wanted {
-            Wanted::Log(start, end) => What::Log(Ok(replay::read_piece(view, *start, *end, patience)?)),
-            Wanted::Named(request, place) => {
-                What::Named(request.clone(), Ok(stored(view, *place, patience)?.map(Box::new)))
+impl Scan for TransactionScan {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        Ok(self.event(match &self.target {
+            ReadTarget::Log(start, end) => ReadPayload::Log(Ok(replay::read_chunk(view, *start, *end, read_mode)?)),
+            ReadTarget::Requested(request, lookup) => {
+                ReadPayload::Requested(request.clone(), Ok(read_half(view, *lookup, read_mode)?.map(Box::new)))
             }
-            Wanted::Due(places) => What::Due(Ok(due(view, places, patience)?)),
+            ReadTarget::Due(lookups) => ReadPayload::Due(Ok(read_due_halves(view, lookups, read_mode)?)),
         }))
     }
 
-    fn failed(&self, reason: String) -> Event {
-        self.event(match &self.wanted {
-            Wanted::Log(..) => What::Log(Err(reason)),
-            Wanted::Named(request, _) => What::Named(request.clone(), Err(reason)),
-            Wanted::Due(_) => What::Due(Err(reason)),
+    fn failure_event(&self, reason: String) -> Event {
+        self.event(match &self.target {
+            ReadTarget::Log(..) => ReadPayload::Log(Err(reason)),
+            ReadTarget::Requested(request, _) => ReadPayload::Requested(request.clone(), Err(reason)),
+            ReadTarget::Due(_) => ReadPayload::Due(Err(reason)),
         })
     }
 }
 
-fn due(view: &View, places: &[(QueueOffset, Place)], patience: Patience) -> Result<DueHalves, ReadError> {
+fn read_due_halves(view: &View, lookups: &[(QueueOffset, HalfLookup)], read_mode: ReadMode) -> Result<DueHalves, ReadError> {
     let (mut halves, mut bytes) = (Vec::new(), 0);
-    for (offset, place) in places {
-        let half = stored(view, *place, patience)?;
+    for (offset, lookup) in lookups {
+        let half = read_half(view, *lookup, read_mode)?;
         bytes += half.as_ref().map_or(0, |half| half.message.body.len());
         halves.push((*offset, half));
         if bytes >= DUE_BYTES_MAX {
@@ -120,43 +120,43 @@ fn due(view: &View, places: &[(QueueOffset, Place)], patience: Patience) -> Resu
     Ok(halves)
 }
 
-fn stored(view: &View, place: Place, patience: Patience) -> Result<Option<Stored>, ReadError> {
-    if place.with_fate && patience == Patience::CachedOnly {
+fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Option<StoredHalf>, ReadError> {
+    if lookup.needs_outcome && read_mode == ReadMode::CacheOnly {
         return Err(ReadError::WouldBlock);
     }
-    let Some(bytes) = view.record_at(place.physical, patience)? else { return Ok(None) };
+    let Some(bytes) = view.record_at(lookup.physical, read_mode)? else { return Ok(None) };
     let Ok(record) = RecordView::parse(&bytes, BodyCrc::Trust) else { return Ok(None) };
     let is_half = matches!(record.topic, topic_name::TRANSACTION_HALF | topic_name::TRANSACTION_CHECK_MAX_TIME);
     let Some(topic) = record.property(key::REAL_TOPIC).filter(|_| is_half) else { return Ok(None) };
-    Ok(Some(Stored {
+    Ok(Some(StoredHalf {
         offset: record.queue_offset,
-        message: NewMessage::of_record(&record, &bytes),
-        fingerprint: Fingerprint::of(&record, topic),
-        fate: if place.with_fate { fate(view, &record, topic)? } else { Fate::Unknown },
+        message: NewMessage::from_record(&record, &bytes),
+        fingerprint: Fingerprint::from_record(&record, topic),
+        outcome: if lookup.needs_outcome { outcome(view, &record, topic)? } else { TransactionOutcome::Unknown },
     }))
 }
 
-fn fate(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<Fate, ReadError> {
-    let Some(id) = half.property(key::UNIQ_KEY) else { return Ok(Fate::Unknown) };
-    let fingerprint = Fingerprint::of(half, real_topic);
+fn outcome(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<TransactionOutcome, ReadError> {
+    let Some(id) = half.property(key::UNIQ_KEY) else { return Ok(TransactionOutcome::Unknown) };
+    let fingerprint = Fingerprint::from_record(half, real_topic);
     let find = |topic: &str, key: &str| {
-        let query = KeyQuery { topic, key, tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
+        let query = KeyQuery { topic, key, is_tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
         view.query_key(&query).map(|found| found.records).map_err(ReadError::Failed)
     };
     let has_copy = |topic: &str, bits| {
         let is_copy = |end: RecordView<'_>| {
-            sys_flag::transaction(end.sys_flag) == bits && Fingerprint::of(&end, real_topic) == fingerprint
+            sys_flag::transaction(end.sys_flag) == bits && Fingerprint::from_record(&end, real_topic) == fingerprint
         };
         find(topic, id)
             .map(|found| found.iter().any(|bytes| RecordView::parse(bytes, BodyCrc::Trust).is_ok_and(is_copy)))
     };
     Ok(if has_copy(real_topic, sys_flag::TRANSACTION_COMMIT)? {
-        Fate::Committed
+        TransactionOutcome::Committed
     } else if !find(topic_name::TRANSACTION_OP_HALF, &fingerprint.rollback_key())?.is_empty() {
-        Fate::RolledBack
+        TransactionOutcome::RolledBack
     } else if has_copy(topic_name::TRANSACTION_CHECK_MAX_TIME, sys_flag::TRANSACTION_NONE)? {
-        Fate::GivenUp
+        TransactionOutcome::GivenUp
     } else {
-        Fate::Unknown
+        TransactionOutcome::Unknown
     })
 }

@@ -20,15 +20,15 @@ use crate::store::{AppendError, Appended, NewMessage};
 pub(super) const QUEUE: QueueId = QueueId(0);
 
 /// Where a half message is to go.
-const DESTINATION: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
+const DESTINATION_KEYS: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
 /// Either of them tells a copy from what a producer has sent.
-const OF_COPIES: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PREPARED_QUEUE_OFFSET];
+const COPY_KEYS: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PREPARED_QUEUE_OFFSET];
 /// What a message has that was a half message before, and loses when it becomes one again.
-const OF_BROKERS: [&str; 5] = [key::TRANSACTION_ID, DESTINATION[0], DESTINATION[1], OF_COPIES[0], OF_COPIES[1]];
+const BROKER_SET_KEYS: [&str; 5] = [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
 /// Bytes that the count of checks adds to the properties of a copy, at most.
-const COUNT_BYTES: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
+const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
 /// Bytes with which an operation names a half message.
-const NAMED_BYTES_MAX: usize = 20;
+const OP_ENTRY_BYTES_MAX: usize = 20;
 
 /// What all copies of a half message and the committed message have in common. Java's copies do not say whose they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
     /// Of a record whose message is for `topic`.
-    pub(super) fn of(record: &RecordView<'_>, topic: &str) -> Fingerprint {
+    pub(super) fn from_record(record: &RecordView<'_>, topic: &str) -> Fingerprint {
         let id = record.property(key::UNIQ_KEY).unwrap_or_default();
         let identity = format!("{topic} {} {} {} {id}", record.born_timestamp, record.born_host, record.body_crc);
         Fingerprint((u128::from_be_bytes(md5::compute(identity).0) >> 64) as u64)
@@ -50,32 +50,32 @@ impl Fingerprint {
 
 /// What the properties of a message say of its transaction, read in one pass. What is missing is empty.
 #[derive(Default)]
-pub(super) struct Given<'m> {
+pub(super) struct TransactionProperties<'m> {
     pub(super) group: &'m str,
     pub(super) id: &'m str,
     pub(super) topic: &'m str,
     queue: &'m str,
     immunity: &'m str,
-    /// One of [`OF_BROKERS`] is there.
+    /// One of [`BROKER_SET_KEYS`] is there.
     was_stored: bool,
 }
 
-impl<'m> Given<'m> {
-    pub(super) fn of(properties: &'m [u8]) -> Given<'m> {
-        let mut given = Given::default();
+impl<'m> TransactionProperties<'m> {
+    pub(super) fn parse(properties: &'m [u8]) -> TransactionProperties<'m> {
+        let mut props = TransactionProperties::default();
         for (name, value) in properties::pairs(properties) {
-            given.was_stored |= OF_BROKERS.iter().any(|own| own.as_bytes() == name);
+            props.was_stored |= BROKER_SET_KEYS.iter().any(|broker_key| broker_key.as_bytes() == name);
             let field = match name {
-                _ if name == key::PRODUCER_GROUP.as_bytes() => &mut given.group,
-                _ if name == key::UNIQ_KEY.as_bytes() => &mut given.id,
-                _ if name == key::REAL_TOPIC.as_bytes() => &mut given.topic,
-                _ if name == key::REAL_QUEUE_ID.as_bytes() => &mut given.queue,
-                _ if name == key::CHECK_IMMUNITY_TIME_IN_SECONDS.as_bytes() => &mut given.immunity,
+                _ if name == key::PRODUCER_GROUP.as_bytes() => &mut props.group,
+                _ if name == key::UNIQ_KEY.as_bytes() => &mut props.id,
+                _ if name == key::REAL_TOPIC.as_bytes() => &mut props.topic,
+                _ if name == key::REAL_QUEUE_ID.as_bytes() => &mut props.queue,
+                _ if name == key::CHECK_IMMUNITY_TIME_IN_SECONDS.as_bytes() => &mut props.immunity,
                 _ => continue,
             };
             *field = str::from_utf8(value).unwrap_or_default();
         }
-        given
+        props
     }
 
     pub(super) fn queue(&self) -> QueueId {
@@ -91,7 +91,7 @@ impl<'m> Given<'m> {
 
 /// All that the end of a transaction needs of its half message.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingMessage {
     /// In its real topic and queue.
     pub(super) message: NewMessage,
     pub(super) group: ShortText,
@@ -99,19 +99,19 @@ pub(super) struct Pending {
     pub(super) immunity_millis: Option<i64>,
 }
 
-impl Pending {
+impl PendingMessage {
     /// Of one that was read from the log.
-    pub(super) fn of(turn: &Turn, half: NewMessage) -> Pending {
-        let given = Given::of(&half.properties);
-        let (group, id, immunity_millis) = (given.group.into(), given.id.into(), given.immunity_millis());
+    pub(super) fn from_half(turn: &Turn, half: NewMessage) -> PendingMessage {
+        let props = TransactionProperties::parse(&half.properties);
+        let (group, id, immunity_millis) = (props.group.into(), props.id.into(), props.immunity_millis());
         let (topic, queue, properties) =
-            (given.topic.into(), given.queue(), edited(&half.properties, &DESTINATION, &[]));
+            (props.topic.into(), props.queue(), edit_properties(&half.properties, &DESTINATION_KEYS, &[]));
         let message = NewMessage { topic, queue, store_host: turn.store_host(), properties, ..half };
-        Pending { message, group, id, immunity_millis }
+        PendingMessage { message, group, id, immunity_millis }
     }
 
     /// What consumers get of the half message that lies `at`.
-    pub(super) fn committed(self, at: PhysicalOffset) -> NewMessage {
+    pub(super) fn into_committed(self, at: PhysicalOffset) -> NewMessage {
         let sys_flag = sys_flag::with_transaction(self.message.sys_flag, sys_flag::TRANSACTION_COMMIT);
         // TRAN_MSG stays, as in Java's record: clients derive the transaction id and the message type from it.
         NewMessage { sys_flag, prepared_transaction_offset: at, ..self.message }
@@ -119,70 +119,70 @@ impl Pending {
 }
 
 /// The names of the topics, made once.
-pub(super) struct Forms {
-    halves: Arc<str>,
-    operations: Arc<str>,
+pub(super) struct RecordBuilder {
+    half_topic: Arc<str>,
+    op_topic: Arc<str>,
 }
 
-impl Default for Forms {
-    fn default() -> Forms {
-        Forms { halves: topic_name::TRANSACTION_HALF.into(), operations: topic_name::TRANSACTION_OP_HALF.into() }
+impl Default for RecordBuilder {
+    fn default() -> RecordBuilder {
+        RecordBuilder { half_topic: topic_name::TRANSACTION_HALF.into(), op_topic: topic_name::TRANSACTION_OP_HALF.into() }
     }
 }
 
-impl Forms {
+impl RecordBuilder {
     /// Turns a message into its half message; `group` is asked about it, unless it names another one.
-    pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<Pending>, Error> {
-        let given = Given::of(&message.properties);
-        let group = if given.group.is_empty() { group } else { given.group };
+    pub(super) fn make_half(&self, message: &mut NewMessage, group: &str) -> Result<Box<PendingMessage>, Error> {
+        let props = TransactionProperties::parse(&message.properties);
+        let group = if props.group.is_empty() { group } else { props.group };
         if group.is_empty() || group.contains(['\u{1}', '\u{2}']) {
             return Err(Error::MessageIllegal { reason: "a transaction needs a producer group to ask".to_owned() });
         }
         let mut digits = itoa::Buffer::new();
         let added = [
             (key::PRODUCER_GROUP, group),
-            (key::TRANSACTION_ID, given.id),
+            (key::TRANSACTION_ID, props.id),
             (key::REAL_TOPIC, &*message.topic),
             (key::REAL_QUEUE_ID, digits.format(message.queue.0)),
         ];
-        let added = &added[usize::from(!given.group.is_empty())..];
-        let properties = match given.was_stored || !message.properties.ends_with(&[properties::PAIR_SEPARATOR]) {
-            true => edited(&message.properties, &OF_BROKERS, added),
-            false => extended(&message.properties, added),
+        let added = &added[usize::from(!props.group.is_empty())..];
+        let properties = match props.was_stored || !message.properties.ends_with(&[properties::PAIR_SEPARATOR]) {
+            true => edit_properties(&message.properties, &BROKER_SET_KEYS, added),
+            false => append_properties(&message.properties, added),
         };
         // One that could not be copied would never be checked.
-        let size = properties.len() + COUNT_BYTES;
+        let size = properties.len() + CHECK_COUNT_BYTES_MAX;
         if size > properties::LENGTH_MAX {
             return Err(AppendError::PropertiesTooLarge { size }.into());
         }
-        let (group, id, immunity_millis) = (group.into(), given.id.into(), given.immunity_millis());
+        let (group, id, immunity_millis) = (group.into(), props.id.into(), props.immunity_millis());
         // The destination stands last.
-        let as_sent = properties.slice(..properties.len() - bytes_of(&added[added.len() - DESTINATION.len()..]));
+        let as_sent = properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
         let half = NewMessage {
-            topic: Arc::clone(&self.halves),
+            topic: Arc::clone(&self.half_topic),
             queue: QUEUE,
             properties,
             body: message.body.clone(),
             ..*message
         };
         let message = NewMessage { properties: as_sent, ..std::mem::replace(message, half) };
-        Ok(Box::new(Pending { message, group, id, immunity_millis }))
+        Ok(Box::new(PendingMessage { message, group, id, immunity_millis }))
     }
 
     /// A half message again, about which producers were asked so often.
-    pub(super) fn copy(&self, turn: &Turn, half: NewMessage, checks: i32) -> NewMessage {
-        let properties = edited(&half.properties, &OF_COPIES, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
-        NewMessage { topic: Arc::clone(&self.halves), store_host: turn.store_host(), properties, ..half }
+    pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, checks: i32) -> NewMessage {
+        let properties = edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
+        NewMessage { topic: Arc::clone(&self.half_topic), store_host: turn.store_host(), properties, ..half }
     }
 
     /// Says that these half messages are done with.
-    pub(super) fn operation(&self, turn: &Turn, halves: &[QueueOffset]) -> NewMessage {
-        let mut body = String::with_capacity(halves.len() * NAMED_BYTES_MAX);
+    pub(super) fn op_record(&self, turn: &Turn, halves: &[QueueOffset]) -> NewMessage {
+        let mut body = String::with_capacity(halves.len() * OP_ENTRY_BYTES_MAX);
         for offset in halves {
             body.extend([itoa::Buffer::new().format(offset.0), ","]);
         }
         NewMessage {
-            topic: Arc::clone(&self.operations),
+            topic: Arc::clone(&self.op_topic),
             queue: QUEUE,
             flag: 0,
             sys_flag: 0,
@@ -198,31 +198,31 @@ impl Forms {
 }
 
 /// An operation that the index finds as the rollback of a transaction.
-pub(super) fn as_rollback(operation: NewMessage, fingerprint: Fingerprint) -> NewMessage {
-    NewMessage { properties: extended(&operation.properties, &[(key::KEYS, &fingerprint.rollback_key())]), ..operation }
+pub(super) fn as_rollback(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
+    NewMessage { properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]), ..op_record }
 }
 
 /// The half messages that an operation names: one before 5.0, a list since.
-pub(super) fn named_by(operation: &[u8]) -> impl Iterator<Item = QueueOffset> {
-    let list = std::str::from_utf8(operation).unwrap_or_default();
+pub(super) fn parse_op_offsets(op_record: &[u8]) -> impl Iterator<Item = QueueOffset> {
+    let list = std::str::from_utf8(op_record).unwrap_or_default();
     list.split(',').filter_map(|offset| offset.parse().ok().map(QueueOffset))
 }
 
 /// A half message about which nobody is asked any more.
-pub(super) fn given_up(turn: &Turn, half: NewMessage) -> NewMessage {
+pub(super) fn to_given_up(turn: &Turn, half: NewMessage) -> NewMessage {
     NewMessage { topic: topic_name::TRANSACTION_CHECK_MAX_TIME.into(), store_host: turn.store_host(), ..half }
 }
 
 /// The question to a producer about a half message that was just stored.
-pub(super) fn check(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option<Command> {
-    let given = Given::of(&half.properties);
-    let (topic, physical) = (given.topic, *stored.physical.first()?);
+pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option<Command> {
+    let props = TransactionProperties::parse(&half.properties);
+    let (topic, physical) = (props.topic, *stored.physical.first()?);
     let mut body = BytesMut::new();
-    record::encode(&NewRecord { topic, queue_id: given.queue(), ..half.as_record() }, &mut body).ok()?;
+    record::encode(&NewRecord { topic, queue_id: props.queue(), ..half.as_record() }, &mut body).ok()?;
     record::patch(&mut body, stored.queue_offset, physical, stored.store_time);
     let mut command =
         Command { code: request::CHECK_TRANSACTION_STATE, body: body.freeze().into(), ..Command::default() };
-    let id = Some(given.id);
+    let id = Some(props.id);
     CheckTransactionState {
         topic: Some(topic),
         tran_state_table_offset: stored.queue_offset,
@@ -238,7 +238,7 @@ pub(super) fn check(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option
 
 /// Whether a broker has made this half message of another one.
 pub(super) fn is_copy(half: &RecordView<'_>) -> bool {
-    OF_COPIES.iter().any(|name| half.property(name).is_some())
+    COPY_KEYS.iter().any(|name| half.property(name).is_some())
 }
 
 /// A property; empty when there is none.
@@ -247,19 +247,19 @@ pub(super) fn property<'m>(message: &'m NewMessage, name: &str) -> &'m str {
 }
 
 /// Properties without some and with others.
-fn edited(given: &[u8], removed: &[&str], set: &[(&str, &str)]) -> Bytes {
-    let goes = |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|gone| gone.as_bytes() == name);
-    let mut kept = Vec::with_capacity(given.len());
-    properties::pairs(given)
-        .filter(|(name, _)| !goes(name))
+fn edit_properties(original: &[u8], removed: &[&str], set: &[(&str, &str)]) -> Bytes {
+    let is_dropped = |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|dropped| dropped.as_bytes() == name);
+    let mut kept = Vec::with_capacity(original.len());
+    properties::pairs(original)
+        .filter(|(name, _)| !is_dropped(name))
         .for_each(|(name, value)| push_pair(&mut kept, name, value));
-    extended(&kept, set)
+    append_properties(&kept, set)
 }
 
 /// Properties that end with a separator, and others behind them.
-fn extended(given: &[u8], added: &[(&str, &str)]) -> Bytes {
-    let mut text = Vec::with_capacity(given.len() + bytes_of(added));
-    text.extend_from_slice(given);
+fn append_properties(original: &[u8], added: &[(&str, &str)]) -> Bytes {
+    let mut text = Vec::with_capacity(original.len() + encoded_len(added));
+    text.extend_from_slice(original);
     added.iter().for_each(|(name, value)| push_pair(&mut text, name.as_bytes(), value.as_bytes()));
     text.into()
 }
@@ -271,6 +271,6 @@ fn push_pair(text: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     text.push(properties::PAIR_SEPARATOR);
 }
 
-fn bytes_of(pairs: &[(&str, &str)]) -> usize {
+fn encoded_len(pairs: &[(&str, &str)]) -> usize {
     pairs.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
 }

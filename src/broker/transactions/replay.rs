@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::TransactionEffect;
-use super::reader::Wanted;
+use super::reader::ReadTarget;
 use super::records;
-use super::records::{Fingerprint, Given, QUEUE};
-use super::table::Half;
-use super::{Duty, Positions, Step, Transactions, Written};
+use super::records::{Fingerprint, TransactionProperties, QUEUE};
+use super::table::OpenHalf;
+use super::{TransactionRole, CheckpointOffsets, WriteKind, Transactions, TransactionWrite};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
@@ -17,47 +17,47 @@ use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
 use crate::protocol::topic_name::{TRANSACTION_CHECK_MAX_TIME, TRANSACTION_HALF, TRANSACTION_OP_HALF};
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
 /// Bytes of the log for one turn.
-const PIECE_BYTES: i64 = 4 << 20;
+const CHUNK_BYTES: i64 = 4 << 20;
 /// A read that has failed is tried again after this long.
 const RETRY_MILLIS: i64 = 1_000;
 /// Half messages in one operation: 1 KiB at most.
-const MARKS_MAX: usize = 48;
+const OFFSETS_PER_OP_RECORD_MAX: usize = 48;
 
 /// Where a piece begins.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Start {
+pub(super) enum ReplayStart {
     Half(QueueOffset),
     Log(PhysicalOffset),
 }
 
 /// What a part of the log says, and where the next one begins.
 #[derive(Debug)]
-pub(super) struct Piece {
-    facts: Vec<Fact>,
+pub(super) struct ReplayChunk {
+    entries: Vec<ReplayEntry>,
     next: PhysicalOffset,
 }
 
 #[derive(Debug)]
-enum Fact {
-    Half(Seen),
-    Operation(QueueOffset),
+enum ReplayEntry {
+    Half(ReplayedHalf),
+    OpRecord(QueueOffset),
     Committed(Fingerprint, PhysicalOffset),
     GivenUp(Fingerprint),
 }
 
 #[derive(Debug)]
-struct Seen {
+struct ReplayedHalf {
     topic: Arc<str>,
-    place: (QueueOffset, PhysicalOffset),
-    stored: Millis,
-    immunity: Option<i64>,
+    offsets: (QueueOffset, PhysicalOffset),
+    store_time: Millis,
+    immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
     /// Java's copy of one that is immune names the first, and ends with the operation of that.
-    first: Option<QueueOffset>,
+    original_offset: Option<QueueOffset>,
 }
 
 /// A reading of the log that is under way.
@@ -65,12 +65,12 @@ struct Seen {
 pub(super) struct Replay {
     end: PhysicalOffset,
     /// None until the log is dispatched up to the end.
-    next: Option<Start>,
+    next: Option<ReplayStart>,
     /// When to read; none while a read runs.
     due: Option<Moment>,
-    firsts: BTreeMap<QueueOffset, Fingerprint>,
+    originals: BTreeMap<QueueOffset, Fingerprint>,
     /// Half messages that are done with and have no operation: Java would ask about them again.
-    unmarked: BTreeSet<QueueOffset>,
+    missing_op_records: BTreeSet<QueueOffset>,
 }
 
 impl Replay {
@@ -84,10 +84,10 @@ impl Replay {
 }
 
 impl Transactions {
-    pub(super) fn go_on_replaying(
+    pub(super) fn continue_replay(
         &mut self,
         turn: &Turn,
-        saved: impl FnOnce() -> Positions,
+        saved: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
@@ -96,41 +96,41 @@ impl Transactions {
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
             let saved = saved();
             // Offsets of a longer log may have passed half messages whose ends are not in this one.
-            let is_ahead = saved.halves > halves.max || saved.operations > operations.max;
-            let trusted = if is_ahead { Positions::default() } else { saved };
+            let is_ahead = saved.half_offset > halves.max || saved.op_offset > operations.max;
+            let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Those in the table have come since the duty began.
-            let inherited = self.table.after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
+            let inherited = self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
             let from =
-                Positions { halves: trusted.halves.max(halves.min).min(inherited), operations: trusted.operations };
+                CheckpointOffsets { half_offset: trusted.half_offset.max(halves.min).min(inherited), op_offset: trusted.op_offset };
             self.checkpoints.begin(from, saved);
-            if from.halves == inherited {
+            if from.half_offset == inherited {
                 self.replay = None;
                 return;
             }
-            (replay.next, replay.due) = (Some(Start::Half(from.halves)), Some(turn.time.steady));
+            (replay.next, replay.due) = (Some(ReplayStart::Half(from.half_offset)), Some(turn.time.steady));
         }
         if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= turn.time.steady)) {
-            let wanted = Wanted::Log(start, replay.end);
-            effects.push(self.read(wanted));
+            let target = ReadTarget::Log(start, replay.end);
+            effects.push(self.read(target));
         }
     }
 
-    pub(super) fn replayed(
+    pub(super) fn on_chunk_read(
         &mut self,
         turn: &Turn,
-        piece: Result<Piece, String>,
+        chunk: Result<ReplayChunk, String>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         let Some(mut replay) = self.replay.take() else { return };
-        match piece {
-            Ok(Piece { facts, next }) => {
-                for fact in facts {
-                    self.learn(turn, &mut replay, fact);
+        match chunk {
+            Ok(ReplayChunk { entries, next }) => {
+                for entry in entries {
+                    self.apply_entry(turn, &mut replay, entry);
                 }
                 if next >= replay.end {
                     return self.finish_replay(turn, replay, effects);
                 }
-                (replay.next, replay.due) = (Some(Start::Log(next)), Some(turn.time.steady));
+                (replay.next, replay.due) = (Some(ReplayStart::Log(next)), Some(turn.time.steady));
             }
             Err(reason) => {
                 tracing::warn!(broker = %turn.identity, reason, "open transactions not read, will be tried again");
@@ -140,43 +140,43 @@ impl Transactions {
         self.replay = Some(replay);
     }
 
-    fn learn(&mut self, turn: &Turn, replay: &mut Replay, fact: Fact) {
+    fn apply_entry(&mut self, turn: &Turn, replay: &mut Replay, entry: ReplayEntry) {
         let table = &self.table;
-        let ended = match &fact {
-            Fact::Half(seen) => table.alike(seen.fingerprint).next().filter(|_| seen.is_copy),
-            Fact::GivenUp(fingerprint) => table.alike(*fingerprint).next(),
-            Fact::Committed(fingerprint, at) => {
-                table.alike(*fingerprint).find(|half| half.physical == *at).or_else(|| table.copy_of(*fingerprint))
+        let ended = match &entry {
+            ReplayEntry::Half(replayed) => table.with_fingerprint(replayed.fingerprint).next().filter(|_| replayed.is_copy),
+            ReplayEntry::GivenUp(fingerprint) => table.with_fingerprint(*fingerprint).next(),
+            ReplayEntry::Committed(fingerprint, at) => {
+                table.with_fingerprint(*fingerprint).find(|half| half.physical == *at).or_else(|| table.copy_of(*fingerprint))
             }
-            Fact::Operation(offset) => table.get(*offset).or_else(|| table.copy_of(replay.firsts.remove(offset)?)),
+            ReplayEntry::OpRecord(offset) => table.get(*offset).or_else(|| table.copy_of(replay.originals.remove(offset)?)),
         };
         if let Some(offset) = ended.map(|half| half.offset) {
             self.table.remove(offset);
-            replay.unmarked.insert(offset);
+            replay.missing_op_records.insert(offset);
         }
-        match fact {
-            Fact::Operation(offset) => {
-                replay.unmarked.remove(&offset);
+        match entry {
+            ReplayEntry::OpRecord(offset) => {
+                replay.missing_op_records.remove(&offset);
             }
-            Fact::Half(seen) => {
-                if let Some(first) = seen.first {
-                    replay.firsts.insert(first, seen.fingerprint);
-                    replay.unmarked.remove(&first);
+            ReplayEntry::Half(replayed) => {
+                if let Some(original_offset) = replayed.original_offset {
+                    replay.originals.insert(original_offset, replayed.fingerprint);
+                    replay.missing_op_records.remove(&original_offset);
                 }
-                self.inherit(turn, seen);
+                self.inherit_half(turn, replayed);
             }
-            Fact::Committed(..) | Fact::GivenUp(_) => {}
+            ReplayEntry::Committed(..) | ReplayEntry::GivenUp(_) => {}
         }
     }
 
-    fn inherit(&mut self, turn: &Turn, seen: Seen) {
-        let age = turn.time.wall.since(seen.stored).max(0);
-        let due = turn.time.steady.plus(super::quiet_millis(turn, seen.immunity).saturating_sub(age));
-        let half = Half::new(seen.topic, seen.place, self.checkpoints.operations(), due);
-        self.checkpoints.saw(half.offset);
-        self.table.insert(Half {
-            fingerprint: Some(seen.fingerprint),
-            is_copy: seen.is_copy,
+    fn inherit_half(&mut self, turn: &Turn, replayed: ReplayedHalf) {
+        let age = turn.time.wall.since(replayed.store_time).max(0);
+        let due = turn.time.steady.plus(super::check_delay_millis(turn, replayed.immunity_millis).saturating_sub(age));
+        let half = OpenHalf::new(replayed.topic, replayed.offsets, self.checkpoints.max_op_offset(), due);
+        self.checkpoints.observe_half(half.offset);
+        self.table.insert(OpenHalf {
+            fingerprint: Some(replayed.fingerprint),
+            is_copy: replayed.is_copy,
             is_inherited: true,
             ..half
         });
@@ -184,58 +184,58 @@ impl Transactions {
 
     fn finish_replay(&mut self, turn: &Turn, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
         tracing::info!(broker = %turn.identity, open = self.table.len(), "transactions taken over");
-        if self.duty == Duty::Leads {
-            let unmarked: Vec<_> = replay.unmarked.into_iter().collect();
-            for halves in unmarked.chunks(MARKS_MAX) {
-                let operation = self.forms.operation(turn, halves);
-                self.write(turn, Some(operation), Written::of_broker(None, Step::Mark), effects);
+        if self.role == TransactionRole::Leader {
+            let missing_op_records: Vec<_> = replay.missing_op_records.into_iter().collect();
+            for halves in missing_op_records.chunks(OFFSETS_PER_OP_RECORD_MAX) {
+                let op_record = self.record_builder.op_record(turn, halves);
+                self.write(turn, Some(op_record), TransactionWrite::internal(None, WriteKind::OpRecordOnly), effects);
             }
         }
     }
 }
 
-pub(super) fn read_piece(
+pub(super) fn read_chunk(
     view: &View,
-    start: Start,
+    start: ReplayStart,
     end: PhysicalOffset,
-    patience: Patience,
-) -> Result<Piece, ReadError> {
+    read_mode: ReadMode,
+) -> Result<ReplayChunk, ReadError> {
     let from = match start {
-        Start::Log(position) => position,
+        ReplayStart::Log(position) => position,
         // Where it has expired or is damaged, the whole log is read.
-        Start::Half(offset) => {
-            view.queue_unit(TRANSACTION_HALF, QUEUE, offset, patience)?.map_or(PhysicalOffset(0), |unit| unit.physical)
+        ReplayStart::Half(offset) => {
+            view.queue_unit(TRANSACTION_HALF, QUEUE, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical)
         }
     };
-    let mut facts = Vec::new();
-    let next = view.walk(from..end, PIECE_BYTES, patience, &mut |record| add_facts(record, &mut facts))?;
-    Ok(Piece { facts, next })
+    let mut entries = Vec::new();
+    let next = view.walk(from..end, CHUNK_BYTES, read_mode, &mut |record| collect_entries(record, &mut entries))?;
+    Ok(ReplayChunk { entries, next })
 }
 
-fn add_facts(record: &RecordView<'_>, facts: &mut Vec<Fact>) {
+fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
     let real_topic = || record.property(key::REAL_TOPIC).unwrap_or_default();
     match (sys_flag::transaction(record.sys_flag), record.topic) {
         // How the store marks a damaged record.
         (sys_flag::TRANSACTION_ROLLBACK, _) => {}
-        (_, TRANSACTION_HALF) => facts.push(Fact::Half(Seen {
+        (_, TRANSACTION_HALF) => entries.push(ReplayEntry::Half(ReplayedHalf {
             topic: real_topic().into(),
-            place: (record.queue_offset, record.physical_offset),
-            stored: record.store_timestamp,
-            immunity: Given::of(record.properties).immunity_millis(),
-            fingerprint: Fingerprint::of(record, real_topic()),
+            offsets: (record.queue_offset, record.physical_offset),
+            store_time: record.store_timestamp,
+            immunity_millis: TransactionProperties::parse(record.properties).immunity_millis(),
+            fingerprint: Fingerprint::from_record(record, real_topic()),
             is_copy: records::is_copy(record),
-            first: record
+            original_offset: record
                 .property(key::TRANSACTION_PREPARED_QUEUE_OFFSET)
-                .and_then(|first| first.parse().ok())
+                .and_then(|original_offset| original_offset.parse().ok())
                 .map(QueueOffset),
         })),
         // A damaged digit would end another transaction.
         (_, TRANSACTION_OP_HALF) if crate::protocol::record::body_crc(record.body) == record.body_crc => {
-            facts.extend(records::named_by(record.body).map(Fact::Operation));
+            entries.extend(records::parse_op_offsets(record.body).map(ReplayEntry::OpRecord));
         }
-        (_, TRANSACTION_CHECK_MAX_TIME) => facts.push(Fact::GivenUp(Fingerprint::of(record, real_topic()))),
+        (_, TRANSACTION_CHECK_MAX_TIME) => entries.push(ReplayEntry::GivenUp(Fingerprint::from_record(record, real_topic()))),
         (sys_flag::TRANSACTION_COMMIT, topic) => {
-            facts.push(Fact::Committed(Fingerprint::of(record, topic), record.prepared_transaction_offset));
+            entries.push(ReplayEntry::Committed(Fingerprint::from_record(record, topic), record.prepared_transaction_offset));
         }
         _ => {}
     }

@@ -24,4 +24,4 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use shell::{Ways, start};
+pub(crate) use shell::{EscapeContext, start};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::choice::{self, Candidate, Verdict};
-use super::message::Escape;
-use crate::broker::Escaped;
-use crate::cluster::masters::Masters;
+use super::choice::{self, Candidate, SendOutcome};
+use super::message::EscapeMessage;
+use crate::broker::EscapeRequest;
+use crate::cluster::masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
@@ -24,11 +24,11 @@ use crate::protocol::{json, topic_name};
 use crate::remoting::Client;
 
 /// Messages of one broker that may wait.
-const WAITING_MAX: usize = 256;
+const QUEUED_MAX: usize = 256;
 /// Messages of one broker under way at once.
-const UNDER_WAY_MAX: usize = 16;
+const IN_FLIGHT_MAX: usize = 16;
 /// How long one master may take (`EscapeBridge.SEND_TIMEOUT`), and one NameServer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a route counts. Java keeps one for 30 s and goes on sending to a master that has died (apache/rocketmq#7923).
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Topics whose routes are kept; when there are more, all are asked for again.
@@ -38,35 +38,35 @@ const ANY_QUEUE: QueueId = QueueId(-1);
 
 /// Where other masters are found, and how they are asked.
 #[derive(Clone)]
-pub(crate) struct Ways {
+pub(crate) struct EscapeContext {
     pub(crate) env: Env,
     pub(crate) client: Client,
-    pub(crate) masters: Masters,
+    pub(crate) masters: LocalMasters,
     pub(crate) registrar: Registrar,
 }
 
 /// Where one broker hands over its messages. The task ends with the broker, or with `tasks`; what is under way then is dropped,
 /// and with it the answer. A broker without `enableSlaveActingMaster` is not served.
 pub(crate) fn start(
-    ways: impl FnOnce() -> Ways,
+    context: impl FnOnce() -> EscapeContext,
     config: &config::Broker,
     tasks: &Tasks,
     owner: &Arc<str>,
-) -> Sender<Escaped> {
-    let (escapes, arrivals) = mailbox::bounded(WAITING_MAX);
+) -> Sender<EscapeRequest> {
+    let (escapes, receiver) = mailbox::bounded(QUEUED_MAX);
     if config.group.acting_master {
         let bridge = Arc::new(Bridge {
-            ways: ways(),
-            own: config.identity.clone(),
-            remote: config.group.remote_escape,
-            turn: AtomicUsize::new(0),
+            context: context(),
+            identity: config.identity.clone(),
+            remote_escape: config.group.remote_escape,
+            rotation: AtomicUsize::new(0),
             routes: Mutex::default(),
         });
-        let (inner, whose) = (tasks.clone(), Arc::clone(owner));
+        let (task_group, task_owner) = (tasks.clone(), Arc::clone(owner));
         drop(tasks.spawn(TaskKind::Escape, owner, async move {
             tokio::select! {
-                () = inner.cancelled() => {}
-                () = bridge.run(arrivals, &inner, &whose) => {}
+                () = task_group.cancelled() => {}
+                () = bridge.run(receiver, &task_group, &task_owner) => {}
             }
         }));
     }
@@ -74,121 +74,121 @@ pub(crate) fn start(
 }
 
 struct Bridge {
-    ways: Ways,
-    own: BrokerIdentity,
+    context: EscapeContext,
+    identity: BrokerIdentity,
     /// `enableRemoteEscape`.
-    remote: bool,
-    turn: AtomicUsize,
-    routes: Mutex<HashMap<String, Route>>,
+    remote_escape: bool,
+    rotation: AtomicUsize,
+    routes: Mutex<HashMap<String, CachedRoute>>,
 }
 
 /// Who takes a topic.
-struct Route {
-    asked: Duration,
+struct CachedRoute {
+    fetched_at: Duration,
     candidates: Vec<Candidate>,
 }
 
 /// What became of the candidates so far.
 #[derive(Default)]
-struct Tried {
+struct Attempts {
     names: BTreeSet<String>,
-    last: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Bridge {
-    async fn run(self: Arc<Self>, mut arrivals: Receiver<Escaped>, tasks: &Tasks, owner: &Arc<str>) {
-        let places = Arc::new(Semaphore::new(UNDER_WAY_MAX));
-        while let (Ok(place), Some(escaped)) = (Arc::clone(&places).acquire_owned().await, arrivals.recv().await) {
-            let (bridge, inner) = (Arc::clone(&self), tasks.clone());
+    async fn run(self: Arc<Self>, mut receiver: Receiver<EscapeRequest>, tasks: &Tasks, owner: &Arc<str>) {
+        let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        while let (Ok(permit), Some(escaped)) = (Arc::clone(&permits).acquire_owned().await, receiver.recv().await) {
+            let (bridge, task_group) = (Arc::clone(&self), tasks.clone());
             drop(tasks.spawn(TaskKind::Escape, owner, async move {
                 tokio::select! {
-                    () = inner.cancelled() => {}
-                    () = bridge.give(escaped) => {}
+                    () = task_group.cancelled() => {}
+                    () = bridge.handle_message(escaped) => {}
                 }
-                drop(place);
+                drop(permit);
             }));
         }
     }
 
-    async fn give(&self, Escaped { message, queues, done }: Escaped) {
+    async fn handle_message(&self, EscapeRequest { message, queues, done }: EscapeRequest) {
         if done.is_closed() {
             return;
         }
-        let message = Escape::new(&message, &self.own, queues);
+        let message = EscapeMessage::new(&message, &self.identity, queues);
         let outcome = self.deliver(&message).await;
         if let Err(reason) = &outcome {
-            tracing::debug!(broker = %self.own, topic = message.topic, reason, "message taken by no other master");
+            tracing::debug!(broker = %self.identity, topic = message.topic, reason, "message taken by no other master");
         }
         // A broker that has ended needs no answer.
         let _gone = done.send(outcome);
     }
 
-    async fn deliver(&self, message: &Escape) -> Result<(), String> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let mut tried = Tried::default();
-        let others = self.ways.masters.others(&self.own).into_iter();
-        let beside = others.map(|other| Candidate { name: other.name, address: other.address, queues: None }).collect();
-        if self.offer_all(message, choice::in_turn(beside, turn), &mut tried).await {
+    async fn deliver(&self, message: &EscapeMessage) -> Result<(), String> {
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
+        let mut attempts = Attempts::default();
+        let others = self.context.masters.escape_targets(&self.identity).into_iter();
+        let local_masters = others.map(|other| Candidate { name: other.name, address: other.address, queues: None }).collect();
+        if self.try_candidates(message, choice::round_robin(local_masters, rotation), &mut attempts).await {
             return Ok(());
         }
-        if self.remote {
-            let candidates = self.routed(&message.topic, &mut tried).await;
-            if self.offer_all(message, choice::in_turn(candidates, turn), &mut tried).await {
+        if self.remote_escape {
+            let candidates = self.route_candidates(&message.topic, &mut attempts).await;
+            if self.try_candidates(message, choice::round_robin(candidates, rotation), &mut attempts).await {
                 return Ok(());
             }
             // Whoever took nothing may be gone.
             self.routes().remove(&message.topic);
         }
-        Err(self.nobody(message, &tried))
+        Err(self.no_master_error(message, &attempts))
     }
 
     /// Whether one of them has stored it.
-    async fn offer_all(&self, message: &Escape, candidates: Vec<Candidate>, tried: &mut Tried) -> bool {
+    async fn try_candidates(&self, message: &EscapeMessage, candidates: Vec<Candidate>, attempts: &mut Attempts) -> bool {
         for candidate in candidates {
-            if !tried.names.insert(candidate.name.clone()) {
+            if !attempts.names.insert(candidate.name.clone()) {
                 continue;
             }
-            match self.offer(message, &candidate).await {
+            match self.try_candidate(message, &candidate).await {
                 Ok(()) => return true,
-                Err(reason) => tried.last = Some(format!("{} at {}: {reason}", candidate.name, candidate.address)),
+                Err(reason) => attempts.last_error = Some(format!("{} at {}: {reason}", candidate.name, candidate.address)),
             }
         }
         false
     }
 
     /// To its own queue, where the master has that one.
-    async fn offer(&self, message: &Escape, to: &Candidate) -> Result<(), String> {
+    async fn try_candidate(&self, message: &EscapeMessage, to: &Candidate) -> Result<(), String> {
         let has_queue = to.queues.is_none_or(|queues| message.queue.0 < queues);
         let first = if has_queue { message.queue } else { ANY_QUEUE };
         match self.send(message, to, first).await {
             Ok(()) => Ok(()),
-            Err((Verdict::PerhapsQueue, _)) if first != ANY_QUEUE => {
+            Err((SendOutcome::MaybeInvalidQueue, _)) if first != ANY_QUEUE => {
                 self.send(message, to, ANY_QUEUE).await.map_err(|(_, reason)| reason)
             }
             Err((_, reason)) => Err(reason),
         }
     }
 
-    async fn send(&self, message: &Escape, to: &Candidate, queue: QueueId) -> Result<(), (Verdict, String)> {
-        let answer = self.ways.client.call(&to.address, message.command(queue), PATIENCE).await;
-        let answer = answer.map_err(|error| (Verdict::Refused, error.to_string()))?;
-        match choice::verdict(answer.code) {
-            Verdict::Stored => Ok(()),
-            verdict => Err((verdict, said(&answer))),
+    async fn send(&self, message: &EscapeMessage, to: &Candidate, queue: QueueId) -> Result<(), (SendOutcome, String)> {
+        let response = self.context.client.call(&to.address, message.command(queue), REQUEST_TIMEOUT).await;
+        let response = response.map_err(|error| (SendOutcome::Refused, error.to_string()))?;
+        match choice::classify_response(response.code) {
+            SendOutcome::Stored => Ok(()),
+            outcome => Err((outcome, describe_response(&response))),
         }
     }
 
     /// The masters that take a topic, or would make it.
-    async fn routed(&self, topic: &str, tried: &mut Tried) -> Vec<Candidate> {
-        let now = self.ways.env.clock.monotonic();
+    async fn route_candidates(&self, topic: &str, attempts: &mut Attempts) -> Vec<Candidate> {
+        let now = self.context.env.clock.monotonic();
         if let Some(route) = self.routes().get(topic)
-            && now < route.asked + ROUTE_AGE_MAX
+            && now < route.fetched_at + ROUTE_AGE_MAX
         {
             return route.candidates.clone();
         }
-        let mut found = self.ask(topic, true).await;
+        let mut found = self.fetch_route(topic, true).await;
         if found.as_ref().is_ok_and(Vec::is_empty) {
-            found = self.ask(topic_name::AUTO_CREATE, false).await;
+            found = self.fetch_route(topic_name::AUTO_CREATE, false).await;
         }
         match found {
             Ok(candidates) => {
@@ -196,48 +196,48 @@ impl Bridge {
                 if routes.len() >= ROUTES_MAX {
                     routes.clear();
                 }
-                routes.insert(topic.to_owned(), Route { asked: now, candidates: candidates.clone() });
+                routes.insert(topic.to_owned(), CachedRoute { fetched_at: now, candidates: candidates.clone() });
                 candidates
             }
             Err(reason) => {
-                tried.last = Some(reason);
+                attempts.last_error = Some(reason);
                 Vec::new()
             }
         }
     }
 
     /// Asks one NameServer after the other, those that answered last first.
-    async fn ask(&self, topic: &str, is_topics_own: bool) -> Result<Vec<Candidate>, String> {
-        let mut servers = self.ways.registrar.status();
+    async fn fetch_route(&self, topic: &str, is_own_route: bool) -> Result<Vec<Candidate>, String> {
+        let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));
-        let mut failed = "there is no NameServer to ask for its route, see namesrvAddr".to_owned();
+        let mut last_error = "there is no NameServer to ask for its route, see namesrvAddr".to_owned();
         for server in servers {
             let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
             RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-            let answer = match self.ways.client.call(&server.address, command, PATIENCE).await {
-                Ok(answer) => answer,
+            let response = match self.context.client.call(&server.address, command, REQUEST_TIMEOUT).await {
+                Ok(response) => response,
                 Err(error) => {
-                    failed = format!("NameServer {}: {error}", server.address);
+                    last_error = format!("NameServer {}: {error}", server.address);
                     continue;
                 }
             };
-            match answer.code {
+            match response.code {
                 response::TOPIC_NOT_EXIST => return Ok(Vec::new()),
-                response::SUCCESS => match json::from_java::<TopicRouteData>(&answer.body.to_bytes()) {
-                    Ok(route) => return Ok(choice::of_route(route, &self.own, is_topics_own)),
-                    Err(error) => failed = format!("NameServer {}: its route cannot be read: {error}", server.address),
+                response::SUCCESS => match json::from_java::<TopicRouteData>(&response.body.to_bytes()) {
+                    Ok(route) => return Ok(choice::from_route(route, &self.identity, is_own_route)),
+                    Err(error) => last_error = format!("NameServer {}: its route cannot be read: {error}", server.address),
                 },
-                _ => failed = format!("NameServer {}: {}", server.address, said(&answer)),
+                _ => last_error = format!("NameServer {}: {}", server.address, describe_response(&response)),
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 
-    fn nobody(&self, message: &Escape, tried: &Tried) -> String {
-        let (topic, cluster) = (&message.topic, &self.own.cluster);
-        match &tried.last {
+    fn no_master_error(&self, message: &EscapeMessage, attempts: &Attempts) -> String {
+        let (topic, cluster) = (&message.topic, &self.identity.cluster);
+        match &attempts.last_error {
             Some(last) => format!("no other master of {cluster} took a message of {topic}; the last tried: {last}"),
-            None if self.remote => format!(
+            None if self.remote_escape => format!(
                 "no other master of {cluster} takes messages of {topic}: start one, or create the topic on one that runs"
             ),
             None => format!(
@@ -246,11 +246,11 @@ impl Bridge {
         }
     }
 
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, Route>> {
+    fn routes(&self) -> MutexGuard<'_, HashMap<String, CachedRoute>> {
         self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn said(answer: &Command) -> String {
-    format!("code {}: {}", answer.code, answer.remark.as_deref().unwrap_or("no remark"))
+fn describe_response(response: &Command) -> String {
+    format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark"))
 }

@@ -1,7 +1,7 @@
 //! Choice and command as values.
 
-use super::choice::{Candidate, Verdict, in_turn, of_route, verdict};
-use super::message::Escape;
+use super::choice::{Candidate, SendOutcome, round_robin, from_route, classify_response};
+use super::message::EscapeMessage;
 use super::testing::message;
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
 use crate::protocol::headers::send::SendRequest;
@@ -9,7 +9,7 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, QueueId};
 use crate::protocol::sys_flag;
 use crate::store::NewMessage;
 
-fn own() -> BrokerIdentity {
+fn identity() -> BrokerIdentity {
     BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(1) }
 }
 
@@ -18,7 +18,7 @@ fn candidate(name: &str, queues: Option<i32>) -> Candidate {
 }
 
 #[test]
-fn masters_that_take_writes_are_chosen_from_a_route() {
+fn writable_masters_are_chosen_from_a_route() {
     let broker = |name: &str, cluster: &str, ids: &[i64]| BrokerData {
         cluster: cluster.into(),
         broker_name: name.into(),
@@ -51,15 +51,15 @@ fn masters_that_take_writes_are_chosen_from_a_route() {
         ],
         ..TopicRouteData::default()
     };
-    assert_eq!(of_route(route.clone(), &own(), true), [candidate("b", Some(8)), candidate("z", Some(1))]);
-    assert_eq!(of_route(route, &own(), false), [candidate("b", None), candidate("z", None)]);
+    assert_eq!(from_route(route.clone(), &identity(), true), [candidate("b", Some(8)), candidate("z", Some(1))]);
+    assert_eq!(from_route(route, &identity(), false), [candidate("b", None), candidate("z", None)]);
 }
 
 #[test]
-fn another_one_comes_first_each_turn() {
-    let check = |names: &[&str], turn, expected: &[&str]| {
+fn candidates_are_rotated_round_robin() {
+    let check = |names: &[&str], rotation, expected: &[&str]| {
         let all = |names: &[&str]| names.iter().map(|name| candidate(name, None)).collect::<Vec<_>>();
-        assert_eq!(in_turn(all(names), turn), all(expected));
+        assert_eq!(round_robin(all(names), rotation), all(expected));
     };
     check(&[], 3, &[]);
     check(&["a", "b", "c"], 0, &["a", "b", "c"]);
@@ -67,17 +67,17 @@ fn another_one_comes_first_each_turn() {
 }
 
 #[test]
-fn what_is_in_a_log_is_stored_however_safe() {
-    let check = |codes: &[i32], expected| codes.iter().for_each(|code| assert_eq!(verdict(*code), expected, "{code}"));
-    check(&[0, 10, 11, 12], Verdict::Stored);
-    check(&[1, 29], Verdict::PerhapsQueue);
-    check(&[2, 13, 14, 16, 17], Verdict::Refused);
+fn flush_and_replication_timeouts_count_as_stored() {
+    let check = |codes: &[i32], expected| codes.iter().for_each(|code| assert_eq!(classify_response(*code), expected, "{code}"));
+    check(&[0, 10, 11, 12], SendOutcome::Stored);
+    check(&[1, 29], SendOutcome::MaybeInvalidQueue);
+    check(&[2, 13, 14, 16, 17], SendOutcome::Refused);
 }
 
 #[test]
 fn a_message_is_sent_as_it_would_have_been_stored() {
     let check = |message: NewMessage, expected: SendRequest<'_>| {
-        let escape = Escape::new(&message, &own(), 8);
+        let escape = EscapeMessage::new(&message, &identity(), 8);
         let command = escape.command(escape.queue);
         let got = SendRequest::decode(&command.ext).unwrap();
         assert_eq!((command.code, got, command.body.to_bytes()), (310, expected, message.body));

@@ -12,7 +12,7 @@
 //! - Who dials: whoever misses a member, at once and then with pauses of up to a second. Of two streams between two containers the one dialed by
 //!   that with the lower number stays; of two dialed by the same side the newer. Both sides decide alike.
 //! - A member has ended for certain when its container says so, when another process has its place, or when its stream was closed and its port
-//!   refuses: only then the others are told ([`Member::gone`]), after everything it has said.
+//!   refuses: only then the others are told ([`MemberSink::on_peer_stopped`]), after everything it has said.
 //! - Envelopes are dropped where a queue is full or nobody knows the way: Raft says everything again.
 //!
 //! Invariants: one task decides, so that nothing overtakes; envelopes are taken only from a container that has said its sender is in it, for a member
@@ -40,8 +40,8 @@ use crate::env::{Env, Stream, TaskKind, Tasks};
 use crate::protocol::raft::{Envelope, MemberId, Message};
 use crate::replication::link::local::LocalLink;
 
-use owner::{Event, Owner};
-use port::Port;
+use owner::{Event, TransportActor};
+use port::MemberListener;
 
 /// Envelopes of brokers that may wait for the owner task; a broker that finds no place drops its envelope.
 const ENVELOPES_WAITING_MAX: usize = 4_096;
@@ -50,23 +50,23 @@ const ENVELOPES_WAITING_MAX: usize = 4_096;
 const EVENTS_WAITING_MAX: usize = 256;
 
 /// Connections for the log that may wait for a member's broker.
-const HANDED_MAX: usize = 16;
+const HANDOFF_QUEUE_MAX: usize = 16;
 
 /// Where connections go that are no streams of containers.
-pub(crate) type Hand = Sender<Stream>;
+pub(crate) type HandoffSender = Sender<Stream>;
 
 /// Such a place, and where its connections come out.
-pub(crate) fn hand() -> (Hand, Receiver<Stream>) {
-    mailbox::bounded(HANDED_MAX)
+pub(crate) fn handoff() -> (HandoffSender, Receiver<Stream>) {
+    mailbox::bounded(HANDOFF_QUEUE_MAX)
 }
 
 /// A member in this process, as those who bring it envelopes see it. Neither call waits; what has no place is dropped.
-pub(crate) trait Member: Send + Sync {
+pub(crate) trait MemberSink: Send + Sync {
     /// Another member says something.
     fn deliver(&self, from: MemberId, message: Message);
 
     /// Another member has ended for certain; everything it has said was delivered before.
-    fn gone(&self, member: MemberId);
+    fn on_peer_stopped(&self, member: MemberId);
 }
 
 /// Which member of which group.
@@ -96,7 +96,7 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 
 /// The transport of one container; clones are the same.
 #[derive(Clone)]
-pub(crate) struct Members {
+pub(crate) struct DledgerTransport {
     envelopes: Sender<Envelope>,
     events: Sender<Event>,
     local_links: Arc<watch::Sender<LocalLinks>>,
@@ -104,15 +104,15 @@ pub(crate) struct Members {
     tasks: Tasks,
 }
 
-impl Members {
+impl DledgerTransport {
     /// A transport without members; it does nothing until the first one comes.
-    pub(crate) fn start(env: &Env) -> Members {
-        let (envelopes, written) = mailbox::bounded(ENVELOPES_WAITING_MAX);
-        let (events, arrivals) = mailbox::bounded(EVENTS_WAITING_MAX);
+    pub(crate) fn start(env: &Env) -> DledgerTransport {
+        let (envelopes, envelope_receiver) = mailbox::bounded(ENVELOPES_WAITING_MAX);
+        let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let counters = Arc::new(Counters::default());
-        Owner::start(&env, (written, arrivals), events.clone(), Arc::clone(&counters));
-        Members { envelopes, events, local_links: Arc::default(), counters, tasks: env.tasks }
+        TransportActor::start(&env, (envelope_receiver, event_receiver), events.clone(), Arc::clone(&counters));
+        DledgerTransport { envelopes, events, local_links: Arc::default(), counters, tasks: env.tasks }
     }
 
     /// Where brokers put their envelopes.
@@ -127,39 +127,39 @@ impl Members {
     /// Accepts on the port of a member until `tasks` end: streams of containers are kept, all other connections go to `hand`.
     ///
     /// A member accepts when it has come: whoever dials one that is still opening its store waits for a greeting.
-    pub(crate) fn listen(&self, owner: &Arc<str>, listener: TcpListener, tasks: &Tasks, hand: Hand) {
-        let port = Port { owner: Arc::clone(owner), tasks: tasks.clone(), events: self.events.clone(), hand };
+    pub(crate) fn listen(&self, owner: &Arc<str>, listener: TcpListener, tasks: &Tasks, handoff: HandoffSender) {
+        let port = MemberListener { owner: Arc::clone(owner), tasks: tasks.clone(), events: self.events.clone(), handoff };
         drop(tasks.spawn(TaskKind::Listener, owner, port.run(listener)));
     }
 
     /// A member has started.
-    pub(crate) async fn came(
+    pub(crate) async fn register(
         &self,
-        who: &GroupMember,
+        group_member: &GroupMember,
         peers: Vec<Peer>,
-        member: Arc<dyn Member>,
+        member: Arc<dyn MemberSink>,
         local_link: &LocalLink,
     ) {
         self.local_links.send_modify(|local_links| {
-            local_links.entry(Arc::clone(&who.group)).or_default().insert(who.member, local_link.clone());
+            local_links.entry(Arc::clone(&group_member.group)).or_default().insert(group_member.member, local_link.clone());
         });
-        self.tell(Event::Came { who: who.clone(), peers, member }).await;
+        self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, member }).await;
     }
 
     /// The peers of a member have changed.
-    pub(crate) async fn changed(&self, who: &GroupMember, peers: Vec<Peer>) {
-        self.tell(Event::Changed { who: who.clone(), peers }).await;
+    pub(crate) async fn update_peers(&self, group_member: &GroupMember, peers: Vec<Peer>) {
+        self.send_event(Event::PeersChanged { group_member: group_member.clone(), peers }).await;
     }
 
     /// A member has ended: nothing of it runs any more.
-    pub(crate) async fn ended(&self, who: &GroupMember) {
+    pub(crate) async fn unregister(&self, group_member: &GroupMember) {
         self.local_links.send_modify(|local_links| {
-            if let Some(group) = local_links.get_mut(&who.group) {
-                group.remove(&who.member);
+            if let Some(group) = local_links.get_mut(&group_member.group) {
+                group.remove(&group_member.member);
             }
             local_links.retain(|_, members| !members.is_empty());
         });
-        self.tell(Event::Ended { who: who.clone() }).await;
+        self.send_event(Event::MemberStopped { group_member: group_member.clone() }).await;
     }
 
     /// Signals whenever a member comes to this process or leaves it.
@@ -168,9 +168,9 @@ impl Members {
     }
 
     /// The local links of the other members of a group in this process.
-    pub(crate) fn others(&self, who: &GroupMember) -> BTreeMap<MemberId, LocalLink> {
-        let mut others = self.local_links.borrow().get(&who.group).cloned().unwrap_or_default();
-        others.remove(&who.member);
+    pub(crate) fn local_peers(&self, group_member: &GroupMember) -> BTreeMap<MemberId, LocalLink> {
+        let mut others = self.local_links.borrow().get(&group_member.group).cloned().unwrap_or_default();
+        others.remove(&group_member.member);
         others
     }
 
@@ -180,7 +180,7 @@ impl Members {
         self.tasks.ended().await;
     }
 
-    async fn tell(&self, event: Event) {
+    async fn send_event(&self, event: Event) {
         if self.events.send(event).await.is_err() {
             tracing::debug!("the members' transport has stopped");
         }

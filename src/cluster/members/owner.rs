@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::plan::{Action, ContainerId, Failure, Plan, StreamId, Way};
-use super::stream::{self, Carrier};
-use super::{Counters, GroupMember, Member};
+use super::plan::{Action, ContainerId, DialError, TransportPlan, StreamId, NextHop};
+use super::stream::{self, PeerConnection};
+use super::{Counters, GroupMember, MemberSink};
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::sleep_if;
+use crate::env::sleep_or_pending;
 use crate::env::{Env, Stream, TaskKind};
 use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
 
@@ -24,53 +24,53 @@ const BATCH_MAX: usize = 256;
 
 /// What the owner hears.
 pub(super) enum Event {
-    Came { who: GroupMember, peers: Vec<Peer>, member: Arc<dyn Member> },
-    Changed { who: GroupMember, peers: Vec<Peer> },
-    Ended { who: GroupMember },
+    MemberStarted { group_member: GroupMember, peers: Vec<Peer>, member: Arc<dyn MemberSink> },
+    PeersChanged { group_member: GroupMember, peers: Vec<Peer> },
+    MemberStopped { group_member: GroupMember },
     Accepted { container: ContainerId, stream: Stream },
     Dialed { address: String, container: ContainerId, stream: Stream },
-    NotDialed { address: String, failure: Failure },
+    DialFailed { address: String, failure: DialError },
     Frame { stream: StreamId, frame: Frame },
     Closed { stream: StreamId },
 }
 
-pub(super) struct Owner {
-    me: ContainerId,
+pub(super) struct TransportActor {
+    container_id: ContainerId,
     name: Arc<str>,
-    plan: Plan,
-    members: BTreeMap<GroupMember, Arc<dyn Member>>,
+    plan: TransportPlan,
+    members: BTreeMap<GroupMember, Arc<dyn MemberSink>>,
     streams: BTreeMap<StreamId, Sender<Envelope>>,
     roster: watch::Sender<Arc<Roster>>,
     envelopes: Receiver<Envelope>,
-    arrivals: Receiver<Event>,
+    event_receiver: Receiver<Event>,
     events: Sender<Event>,
     counters: Arc<Counters>,
     env: Env,
 }
 
-impl Owner {
+impl TransportActor {
     pub(super) fn start(
         env: &Env,
-        (envelopes, arrivals): (Receiver<Envelope>, Receiver<Event>),
+        (envelopes, event_receiver): (Receiver<Envelope>, Receiver<Event>),
         events: Sender<Event>,
         counters: Arc<Counters>,
     ) {
-        let me = ContainerId(u128::from(env.entropy.next_u64()) << 64 | u128::from(env.entropy.next_u64()));
-        let owner = Owner {
-            me,
+        let container_id = ContainerId(u128::from(env.entropy.next_u64()) << 64 | u128::from(env.entropy.next_u64()));
+        let actor = TransportActor {
+            container_id,
             name: "members".into(),
-            plan: Plan::new(me),
+            plan: TransportPlan::new(container_id),
             members: BTreeMap::new(),
             streams: BTreeMap::new(),
             roster: watch::Sender::new(Arc::default()),
             envelopes,
-            arrivals,
+            event_receiver,
             events,
             counters,
             env: env.clone(),
         };
-        let name = Arc::clone(&owner.name);
-        drop(env.tasks.spawn(TaskKind::Members, &name, owner.run()));
+        let name = Arc::clone(&actor.name);
+        drop(env.tasks.spawn(TaskKind::Members, &name, actor.run()));
     }
 
     async fn run(mut self) {
@@ -80,7 +80,7 @@ impl Owner {
             let due = self.plan.next_due().map(|due| due.saturating_sub(self.now()));
             tokio::select! {
                 () = tasks.cancelled() => return,
-                event = self.arrivals.recv() => match event {
+                event = self.event_receiver.recv() => match event {
                     Some(event) => self.handle(event),
                     None => return,
                 },
@@ -89,14 +89,14 @@ impl Owner {
                         return;
                     }
                     for envelope in batch.drain(..) {
-                        self.post(envelope);
+                        self.route_outgoing(envelope);
                     }
                 }
-                () = sleep_if(due) => {}
+                () = sleep_or_pending(due) => {}
             }
-            let due = self.plan.due(self.now());
-            self.carry_out(due);
-            self.counters.streams.store(self.plan.streams() as u64, Ordering::Relaxed);
+            let due = self.plan.take_due_dials(self.now());
+            self.execute(due);
+            self.counters.streams.store(self.plan.stream_count() as u64, Ordering::Relaxed);
         }
     }
 
@@ -104,34 +104,34 @@ impl Owner {
         let now = self.now();
         let mut actions = Vec::new();
         match event {
-            Event::Came { who, peers, member } => {
-                self.members.insert(who.clone(), member);
-                self.plan.came(who, peers, now);
-                self.publish();
+            Event::MemberStarted { group_member, peers, member } => {
+                self.members.insert(group_member.clone(), member);
+                self.plan.add_member(group_member, peers, now);
+                self.publish_roster();
             }
-            Event::Changed { who, peers } => self.plan.changed(&who, peers, now),
-            Event::Ended { who } => {
+            Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
+            Event::MemberStopped { group_member } => {
                 // What it has said goes before the news of its end.
                 while let Ok(envelope) = self.envelopes.try_recv() {
-                    self.post(envelope);
+                    self.route_outgoing(envelope);
                 }
-                self.members.remove(&who);
-                self.plan.ended(&who, now, &mut actions);
-                self.publish();
+                self.members.remove(&group_member);
+                self.plan.remove_member(&group_member, now, &mut actions);
+                self.publish_roster();
             }
             Event::Accepted { container, stream } => {
                 let opened = self.plan.opened(container, None, now, &mut actions);
-                self.open(opened, stream, Some(Greeting { container: self.me.0 }));
+                self.open(opened, stream, Some(Greeting { container: self.container_id.0 }));
             }
             Event::Dialed { address, container, stream } => {
                 let opened = self.plan.opened(container, Some(&address), now, &mut actions);
                 self.open(opened, stream, None);
             }
-            Event::NotDialed { address, failure } => self.plan.not_opened(&address, failure, now, &mut actions),
-            Event::Frame { stream, frame: Frame::Roster(roster) } => self.plan.told(stream, roster, now, &mut actions),
+            Event::DialFailed { address, failure } => self.plan.dial_failed(&address, failure, now, &mut actions),
+            Event::Frame { stream, frame: Frame::Roster(roster) } => self.plan.apply_roster(stream, roster, now, &mut actions),
             Event::Frame { stream, frame: Frame::Letters(envelopes) } => {
                 for envelope in envelopes {
-                    self.take(stream, envelope);
+                    self.deliver_incoming(stream, envelope);
                 }
             }
             Event::Closed { stream } => {
@@ -139,37 +139,37 @@ impl Owner {
                 self.plan.closed(stream, now);
             }
         }
-        self.carry_out(actions);
+        self.execute(actions);
     }
 
     /// An envelope of a member of this process.
-    fn post(&self, envelope: Envelope) {
+    fn route_outgoing(&self, envelope: Envelope) {
         let Envelope { group, from, to, message } = &envelope;
-        let who = |member| GroupMember { group: Arc::clone(group), member };
-        let (sender, addressee) = (who(*from), who(*to));
-        let way = if self.members.contains_key(&sender) { self.plan.way(&addressee) } else { Way::None };
-        let counter = match way {
-            Way::Here if self.plan.knows(&addressee, *from) => {
-                if let Some(member) = self.members.get(&addressee) {
+        let member_of_group = |member| GroupMember { group: Arc::clone(group), member };
+        let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
+        let next_hop = if self.members.contains_key(&sender) { self.plan.next_hop(&recipient) } else { NextHop::None };
+        let counter = match next_hop {
+            NextHop::Local if self.plan.has_peer(&recipient, *from) => {
+                if let Some(member) = self.members.get(&recipient) {
                     member.deliver(*from, message.clone());
                 }
                 &self.counters.delivered
             }
-            Way::Over(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope)) {
+            NextHop::Stream(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope)) {
                 Some(Ok(())) => &self.counters.sent,
                 _ => &self.counters.dropped,
             },
-            Way::Here | Way::None => &self.counters.dropped,
+            NextHop::Local | NextHop::None => &self.counters.dropped,
         };
         Counters::add(counter, 1);
     }
 
     /// An envelope from another container.
-    fn take(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
-        let (sender, addressee) =
+    fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
+        let (sender, recipient) =
             (GroupMember { group: Arc::clone(&group), member: from }, GroupMember { group, member: to });
-        let believed = self.plan.speaks_for(stream, &sender) && self.plan.knows(&addressee, from);
-        match self.members.get(&addressee).filter(|_| believed) {
+        let is_valid = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
+        match self.members.get(&recipient).filter(|_| is_valid) {
             Some(member) => {
                 member.deliver(from, message);
                 Counters::add(&self.counters.delivered, 1);
@@ -178,16 +178,16 @@ impl Owner {
         }
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Dial { address } => self.dial(address),
                 // Its task ends when its envelopes do.
                 Action::Close { stream } => drop(self.streams.remove(&stream)),
-                Action::Gone { to, member } => {
-                    if let Some(addressee) = self.members.get(&to) {
+                Action::NotifyStopped { to, member } => {
+                    if let Some(recipient) = self.members.get(&to) {
                         tracing::debug!(group = %to.group, member = %to.member, gone = %member, "a member has ended");
-                        addressee.gone(member);
+                        recipient.on_peer_stopped(member);
                     }
                 }
             }
@@ -195,15 +195,15 @@ impl Owner {
     }
 
     fn dial(&self, address: String) {
-        let (events, tasks, me) = (self.events.clone(), self.env.tasks.clone(), self.me);
+        let (events, tasks, container_id) = (self.events.clone(), self.env.tasks.clone(), self.container_id);
         let task = async move {
             let dialed = tokio::select! {
                 () = tasks.cancelled() => return,
-                dialed = stream::dial(&address, me) => dialed,
+                dialed = stream::dial(&address, container_id) => dialed,
             };
             let event = match dialed {
                 Ok((container, stream)) => Event::Dialed { address, container, stream },
-                Err(failure) => Event::NotDialed { address, failure },
+                Err(failure) => Event::DialFailed { address, failure },
             };
             // An error means that the process is ending.
             let _stopped = events.send(event).await;
@@ -217,18 +217,18 @@ impl Owner {
         let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);
         self.streams.insert(id, queue);
         let roster = self.roster.subscribe();
-        let carrier = Carrier { id, greeting, envelopes, roster, events: self.events.clone() };
+        let connection = PeerConnection { id, greeting, envelopes, roster, events: self.events.clone() };
         let tasks = self.env.tasks.clone();
         let task = async move {
             tokio::select! {
                 () = tasks.cancelled() => {}
-                () = carrier.run(stream) => {}
+                () = connection.run(stream) => {}
             }
         };
         drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
     }
 
-    fn publish(&self) {
+    fn publish_roster(&self) {
         self.roster.send_replace(Arc::new(self.plan.roster()));
     }
 

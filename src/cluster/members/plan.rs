@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::GroupMember;
 use crate::config::Peer;
-use crate::protocol::raft::{Life, MemberId, Roster};
+use crate::protocol::raft::{Incarnation, MemberId, Roster};
 
 /// First pause after an attempt that failed; doubles.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// Longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Streams of one container; a group has a handful of members, and a container that shares no group with this one is not kept.
 pub(super) const STREAMS_MAX: usize = 256;
@@ -27,28 +27,28 @@ pub(super) struct ContainerId(pub u128);
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Connect; answered by [`Plan::opened`] or [`Plan::not_opened`].
+    /// Connect; answered by [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
     Dial { address: String },
-    /// Close it; [`Plan::closed`] is not needed any more.
+    /// Close it; [`TransportPlan::closed`] is not needed any more.
     Close { stream: StreamId },
     /// Tell a member of this process that another one has ended.
-    Gone { to: GroupMember, member: MemberId },
+    NotifyStopped { to: GroupMember, member: MemberId },
 }
 
 /// Where an envelope goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum NextHop {
     /// To a member of this process.
-    Here,
+    Local,
     /// Over this stream.
-    Over(StreamId),
+    Stream(StreamId),
     /// Nowhere.
     None,
 }
 
 /// How an attempt to connect ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum DialError {
     /// Nobody listens there.
     Refused,
     /// Anything else: nothing is known of who is there.
@@ -57,74 +57,74 @@ pub(super) enum Failure {
 
 /// A member of this process.
 #[derive(Debug)]
-struct Own {
+struct LocalMember {
     peers: Vec<Peer>,
-    life: Life,
+    incarnation: Incarnation,
 }
 
 /// Another container that was heard of.
 #[derive(Debug)]
-struct Container {
+struct RemoteContainer {
     /// None when it was closed.
     stream: Option<StreamId>,
-    dialed_here: bool,
+    is_outbound: bool,
     /// It has said who is in it.
-    introduced: bool,
+    has_roster: bool,
     /// As it last said; kept when the stream is closed, for it may be the stream that ended and not the container.
     roster: Roster,
 }
 
 /// Where a member that is not here is looked for.
 #[derive(Debug)]
-struct Target {
+struct DialTarget {
     dialing: bool,
     failures: u32,
     due: Duration,
 }
 
 #[derive(Debug)]
-pub(super) struct Plan {
-    me: ContainerId,
-    own: BTreeMap<GroupMember, Own>,
-    containers: BTreeMap<ContainerId, Container>,
-    targets: BTreeMap<String, Target>,
+pub(super) struct TransportPlan {
+    container_id: ContainerId,
+    local_members: BTreeMap<GroupMember, LocalMember>,
+    containers: BTreeMap<ContainerId, RemoteContainer>,
+    targets: BTreeMap<String, DialTarget>,
     opened: u64,
-    lives: u32,
+    incarnations: u32,
 }
 
-impl Plan {
-    pub(super) fn new(me: ContainerId) -> Plan {
+impl TransportPlan {
+    pub(super) fn new(me: ContainerId) -> TransportPlan {
         let (own, containers, targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Plan { me, own, containers, targets, opened: 0, lives: 0 }
+        TransportPlan { container_id: me, local_members: own, containers, targets, opened: 0, incarnations: 0 }
     }
 
     /// Who is here, as the other containers are to know it.
     pub(super) fn roster(&self) -> Roster {
-        let entry = |(who, own): (&GroupMember, &Own)| ((who.group.clone(), who.member), own.life);
-        Roster(self.own.iter().map(entry).collect())
+        let entry = |(group_member, own): (&GroupMember, &LocalMember)| ((group_member.group.clone(), group_member.member), own.incarnation);
+        Roster(self.local_members.iter().map(entry).collect())
     }
 
     /// A member has started here.
-    pub(super) fn came(&mut self, who: GroupMember, peers: Vec<Peer>, now: Duration) {
-        self.lives += 1;
-        self.own.insert(who, Own { peers, life: Life(self.lives) });
-        self.aim(now);
+    pub(super) fn add_member(&mut self, group_member: GroupMember, peers: Vec<Peer>, now: Duration) {
+        self.incarnations += 1;
+        self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.incarnations) });
+        self.update_dial_targets(now);
     }
 
     /// The peers of a member have changed.
-    pub(super) fn changed(&mut self, who: &GroupMember, peers: Vec<Peer>, now: Duration) {
-        if let Some(own) = self.own.get_mut(who) {
+    pub(super) fn update_peers(&mut self, group_member: &GroupMember, peers: Vec<Peer>, now: Duration) {
+        if let Some(own) = self.local_members.get_mut(group_member) {
             own.peers = peers;
         }
-        self.aim(now);
+        self.update_dial_targets(now);
     }
 
     /// A member here has ended.
-    pub(super) fn ended(&mut self, who: &GroupMember, now: Duration, actions: &mut Vec<Action>) {
-        if self.own.remove(who).is_some() {
-            self.tell_gone(who, actions);
-            self.aim(now);
-            self.drop_strangers(actions);
+    pub(super) fn remove_member(&mut self, group_member: &GroupMember, now: Duration, actions: &mut Vec<Action>) {
+        if self.local_members.remove(group_member).is_some() {
+            self.notify_stopped(group_member, actions);
+            self.update_dial_targets(now);
+            self.close_unneeded_streams(actions);
         }
     }
 
@@ -136,17 +136,17 @@ impl Plan {
         now: Duration,
         actions: &mut Vec<Action>,
     ) -> Option<StreamId> {
-        let dialed_here = dialed.is_some();
+        let is_outbound = dialed.is_some();
         if let Some(address) = dialed {
             // It counts as an attempt that failed until the roster has who is wanted there.
-            self.rest(address, now);
+            self.back_off(address, now);
         }
         let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
         let known = self.containers.get(&container);
-        let before = known.and_then(|known| Some((known.stream?, known.dialed_here)));
-        let lower_dials = self.me < container;
-        let stays = before.is_some_and(|(_, before_here)| before_here != dialed_here && before_here == lower_dials);
-        if container == self.me || stays || (before.is_none() && streams >= STREAMS_MAX) {
+        let before = known.and_then(|known| Some((known.stream?, known.is_outbound)));
+        let lower_dials = self.container_id < container;
+        let keep_existing = before.is_some_and(|(_, was_outbound)| was_outbound != is_outbound && was_outbound == lower_dials);
+        if container == self.container_id || keep_existing || (before.is_none() && streams >= STREAMS_MAX) {
             return None;
         }
         if let Some((stream, _)) = before {
@@ -155,44 +155,44 @@ impl Plan {
         self.opened += 1;
         let stream = StreamId(self.opened);
         let roster = self.containers.remove(&container).map(|known| known.roster).unwrap_or_default();
-        self.containers.insert(container, Container { stream: Some(stream), dialed_here, introduced: false, roster });
+        self.containers.insert(container, RemoteContainer { stream: Some(stream), is_outbound, has_roster: false, roster });
         Some(stream)
     }
 
     /// An attempt came to nothing.
-    pub(super) fn not_opened(&mut self, address: &str, failure: Failure, now: Duration, actions: &mut Vec<Action>) {
-        self.rest(address, now);
-        if failure != Failure::Refused {
+    pub(super) fn dial_failed(&mut self, address: &str, failure: DialError, now: Duration, actions: &mut Vec<Action>) {
+        self.back_off(address, now);
+        if failure != DialError::Refused {
             return;
         }
-        let at_address = |(who, own): (&GroupMember, &Own)| {
+        let at_address = |(group_member, own): (&GroupMember, &LocalMember)| {
             let peer = own.peers.iter().find(|peer| peer.address == address)?;
-            Some(GroupMember { group: who.group.clone(), member: MemberId(peer.member) })
+            Some(GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) })
         };
-        let missing = |who: &GroupMember| self.stream_of(who).is_none();
-        let members: Vec<GroupMember> = self.own.iter().filter_map(at_address).filter(missing).collect();
-        for who in members {
-            self.lose(&who, None, actions);
+        let missing = |group_member: &GroupMember| self.stream_of(group_member).is_none();
+        let members: Vec<GroupMember> = self.local_members.iter().filter_map(at_address).filter(missing).collect();
+        for group_member in members {
+            self.remove_from_rosters(&group_member, None, actions);
         }
     }
 
     /// Who is in the container behind a stream.
-    pub(super) fn told(&mut self, stream: StreamId, roster: Roster, now: Duration, actions: &mut Vec<Action>) {
+    pub(super) fn apply_roster(&mut self, stream: StreamId, roster: Roster, now: Duration, actions: &mut Vec<Action>) {
         let Some(id) = self.container_of(stream) else { return };
         let Some(container) = self.containers.get_mut(&id) else { return };
-        container.introduced = true;
+        container.has_roster = true;
         let before = std::mem::replace(&mut container.roster, roster.clone());
-        for ((group, member), life) in &before.0 {
-            if roster.0.get(&(group.clone(), *member)) != Some(life) {
-                self.tell_gone(&GroupMember { group: group.clone(), member: *member }, actions);
+        for ((group, member), incarnation) in &before.0 {
+            if roster.0.get(&(group.clone(), *member)) != Some(incarnation) {
+                self.notify_stopped(&GroupMember { group: group.clone(), member: *member }, actions);
             }
         }
         // Whoever is in two places has left the one that was heard of before.
         for (group, member) in roster.0.keys() {
-            self.lose(&GroupMember { group: group.clone(), member: *member }, Some(id), actions);
+            self.remove_from_rosters(&GroupMember { group: group.clone(), member: *member }, Some(id), actions);
         }
-        self.aim(now);
-        self.drop_strangers(actions);
+        self.update_dial_targets(now);
+        self.close_unneeded_streams(actions);
     }
 
     /// A stream has ended by itself: whoever is missed is looked for at once.
@@ -204,45 +204,45 @@ impl Plan {
         for target in self.targets.values_mut() {
             target.due = now;
         }
-        self.aim(now);
-        self.forget_empty();
+        self.update_dial_targets(now);
+        self.remove_empty_containers();
     }
 
     /// The way to a member.
-    pub(super) fn way(&self, who: &GroupMember) -> Way {
-        match self.own.contains_key(who) {
-            true => Way::Here,
-            false => self.stream_of(who).map_or(Way::None, Way::Over),
+    pub(super) fn next_hop(&self, group_member: &GroupMember) -> NextHop {
+        match self.local_members.contains_key(group_member) {
+            true => NextHop::Local,
+            false => self.stream_of(group_member).map_or(NextHop::None, NextHop::Stream),
         }
     }
 
     /// Whether a member here has this one among its peers.
-    pub(super) fn knows(&self, to: &GroupMember, from: MemberId) -> bool {
-        to.member != from && self.own.get(to).is_some_and(|own| own.peers.iter().any(|peer| peer.member == from.0))
+    pub(super) fn has_peer(&self, to: &GroupMember, from: MemberId) -> bool {
+        to.member != from && self.local_members.get(to).is_some_and(|own| own.peers.iter().any(|peer| peer.member == from.0))
     }
 
     /// Whether an envelope of this sender may come over this stream.
-    pub(super) fn speaks_for(&self, stream: StreamId, from: &GroupMember) -> bool {
+    pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMember) -> bool {
         self.stream_of(from) == Some(stream)
     }
 
     /// Whom to dial now.
-    pub(super) fn due(&mut self, now: Duration) -> Vec<Action> {
+    pub(super) fn take_due_dials(&mut self, now: Duration) -> Vec<Action> {
         let due = self.targets.iter_mut().filter(|(_, target)| !target.dialing && target.due <= now);
-        let dial = |(address, target): (&String, &mut Target)| {
+        let dial = |(address, target): (&String, &mut DialTarget)| {
             target.dialing = true;
             Action::Dial { address: address.clone() }
         };
         due.map(dial).collect()
     }
 
-    /// When [`Plan::due`] has something next.
+    /// When [`TransportPlan::take_due_calls`] has something next.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.targets.values().filter(|target| !target.dialing).map(|target| target.due).min()
     }
 
     /// Streams that stand.
-    pub(super) fn streams(&self) -> usize {
+    pub(super) fn stream_count(&self) -> usize {
         self.containers.values().filter(|container| container.stream.is_some()).count()
     }
 
@@ -251,69 +251,69 @@ impl Plan {
     }
 
     /// A member is in the container that said so last.
-    fn stream_of(&self, who: &GroupMember) -> Option<StreamId> {
-        let key = (who.group.clone(), who.member);
+    fn stream_of(&self, group_member: &GroupMember) -> Option<StreamId> {
+        let key = (group_member.group.clone(), group_member.member);
         self.containers.values().filter(|container| container.roster.0.contains_key(&key)).find_map(|one| one.stream)
     }
 
     /// Keeps a target for every address of a peer that is neither here nor behind a stream.
-    fn aim(&mut self, now: Duration) {
+    fn update_dial_targets(&mut self, now: Duration) {
         let mut wanted = BTreeMap::new();
-        for (who, own) in &self.own {
+        for (group_member, own) in &self.local_members {
             for peer in &own.peers {
-                let other = GroupMember { group: who.group.clone(), member: MemberId(peer.member) };
-                if self.way(&other) == Way::None {
+                let other = GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) };
+                if self.next_hop(&other) == NextHop::None {
                     wanted.insert(peer.address.clone(), ());
                 }
             }
         }
         self.targets.retain(|address, target| target.dialing || wanted.contains_key(address));
         for address in wanted.into_keys() {
-            self.targets.entry(address).or_insert(Target { dialing: false, failures: 0, due: now });
+            self.targets.entry(address).or_insert(DialTarget { dialing: false, failures: 0, due: now });
         }
     }
 
-    fn rest(&mut self, address: &str, now: Duration) {
+    fn back_off(&mut self, address: &str, now: Duration) {
         if let Some(target) = self.targets.get_mut(address) {
             target.dialing = false;
-            target.due = now + PAUSE_MIN.saturating_mul(1 << target.failures.min(8)).min(PAUSE_MAX);
+            target.due = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
             target.failures = target.failures.saturating_add(1);
         }
         // Those that are not wanted any more were kept for this answer only.
-        self.aim(now);
+        self.update_dial_targets(now);
     }
 
     /// A member is not where it was, in any container but `except`.
-    fn lose(&mut self, who: &GroupMember, except: Option<ContainerId>, actions: &mut Vec<Action>) {
-        let key = (who.group.clone(), who.member);
+    fn remove_from_rosters(&mut self, group_member: &GroupMember, except: Option<ContainerId>, actions: &mut Vec<Action>) {
+        let key = (group_member.group.clone(), group_member.member);
         let others = self.containers.iter_mut().filter(|(id, _)| Some(**id) != except);
         let lost = others.filter_map(|(_, container)| container.roster.0.remove(&key)).count();
         if lost > 0 {
-            self.tell_gone(who, actions);
+            self.notify_stopped(group_member, actions);
         }
-        self.forget_empty();
+        self.remove_empty_containers();
     }
 
     /// Tells the members of its group that are here.
-    fn tell_gone(&self, gone: &GroupMember, actions: &mut Vec<Action>) {
-        let others = self.own.iter().filter(|(who, own)| {
-            who.group == gone.group
-                && who.member != gone.member
+    fn notify_stopped(&self, gone: &GroupMember, actions: &mut Vec<Action>) {
+        let others = self.local_members.iter().filter(|(group_member, own)| {
+            group_member.group == gone.group
+                && group_member.member != gone.member
                 && own.peers.iter().any(|peer| peer.member == gone.member.0)
         });
-        actions.extend(others.map(|(to, _)| Action::Gone { to: to.clone(), member: gone.member }));
+        actions.extend(others.map(|(to, _)| Action::NotifyStopped { to: to.clone(), member: gone.member }));
     }
 
     /// Closes streams to containers that share no group with this one.
-    fn drop_strangers(&mut self, actions: &mut Vec<Action>) {
-        let own = &self.own;
-        let shares = |container: &Container| {
+    fn close_unneeded_streams(&mut self, actions: &mut Vec<Action>) {
+        let own = &self.local_members;
+        let shares_group = |container: &RemoteContainer| {
             container.roster.0.keys().any(|(group, member)| {
-                own.iter().any(|(who, own)| who.group == *group && own.peers.iter().any(|peer| peer.member == member.0))
+                own.iter().any(|(group_member, own)| group_member.group == *group && own.peers.iter().any(|peer| peer.member == member.0))
             })
         };
         self.containers.retain(|_, container| {
-            let kept = shares(container) || (container.stream.is_some() && !container.introduced);
+            let kept = shares_group(container) || (container.stream.is_some() && !container.has_roster);
             if let Some(stream) = container.stream.filter(|_| !kept) {
                 actions.push(Action::Close { stream });
             }
@@ -321,7 +321,7 @@ impl Plan {
         });
     }
 
-    fn forget_empty(&mut self) {
+    fn remove_empty_containers(&mut self) {
         self.containers.retain(|_, container| container.stream.is_some() || !container.roster.0.is_empty());
     }
 }
@@ -330,7 +330,7 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn who(group: &str, member: u32) -> GroupMember {
+    fn group_member(group: &str, member: u32) -> GroupMember {
         GroupMember { group: group.into(), member: MemberId(member) }
     }
 
@@ -341,83 +341,83 @@ mod tests {
     }
 
     fn roster(members: &[(u32, u32)]) -> Roster {
-        Roster(members.iter().map(|(member, life)| (("g".into(), MemberId(*member)), Life(*life))).collect())
+        Roster(members.iter().map(|(member, incarnation)| (("g".into(), MemberId(*member)), Incarnation(*incarnation))).collect())
     }
 
     /// The container with this number, whose member is n0.
-    fn plan(me: u128) -> Plan {
-        let mut plan = Plan::new(ContainerId(me));
-        plan.came(who("g", 0), peers(), Duration::ZERO);
+    fn plan(me: u128) -> TransportPlan {
+        let mut plan = TransportPlan::new(ContainerId(me));
+        plan.add_member(group_member("g", 0), peers(), Duration::ZERO);
         plan
     }
 
-    fn dials(plan: &mut Plan, millis: u64) -> Vec<String> {
+    fn dials(plan: &mut TransportPlan, millis: u64) -> Vec<String> {
         let address = |action| match action {
             Action::Dial { address } => address,
             other => panic!("{other:?}"),
         };
-        plan.due(Duration::from_millis(millis)).into_iter().map(address).collect()
+        plan.take_due_dials(Duration::from_millis(millis)).into_iter().map(address).collect()
     }
 
     fn gone(member: u32) -> Action {
-        Action::Gone { to: who("g", 0), member: MemberId(member) }
+        Action::NotifyStopped { to: group_member("g", 0), member: MemberId(member) }
     }
 
     #[test]
-    fn whoever_is_missed_is_dialed_at_once_and_then_with_pauses() {
+    fn missing_peers_are_dialed_immediately_then_with_backoff() {
         let mut plan = plan(5);
         assert_eq!(dials(&mut plan, 0), ["b:1", "c:1"]);
         assert_eq!((dials(&mut plan, 9_000).len(), plan.next_due()), (0, None), "one attempt at a time");
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         let mut now = Duration::ZERO;
         for _ in 0..7 {
-            plan.not_opened("b:1", Failure::Other, now, &mut Vec::new());
+            plan.dial_failed("b:1", DialError::Other, now, &mut Vec::new());
             let due = plan.next_due().expect("tried again");
-            pauses.push((due - now).as_millis());
+            delays.push((due - now).as_millis());
             now = due;
-            assert_eq!(plan.due(now).len(), 1);
+            assert_eq!(plan.take_due_dials(now).len(), 1);
         }
-        assert_eq!(pauses, [50, 100, 200, 400, 800, 1_000, 1_000]);
+        assert_eq!(delays, [50, 100, 200, 400, 800, 1_000, 1_000]);
     }
 
     #[test]
-    fn a_roster_ends_the_search_for_all_who_are_in_it() {
+    fn roster_stops_dialing_of_all_its_members() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         dials(&mut plan, 0);
         let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("wanted");
-        assert_eq!(plan.way(&who("g", 1)), Way::None, "it has not said who is there");
-        plan.told(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
-        assert_eq!([1, 2].map(|member| plan.way(&who("g", member))), [Way::Over(stream); 2]);
+        assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "it has not said who is there");
+        plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
+        assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
         assert_eq!((dials(&mut plan, 99_000), actions), (vec![], vec![]));
         // One leaves while its container stays, another begins a new life.
         let mut actions = Vec::new();
-        plan.told(stream, roster(&[(2, 2)]), now, &mut actions);
+        plan.apply_roster(stream, roster(&[(2, 2)]), now, &mut actions);
         assert_eq!(actions, [gone(1), gone(2)]);
         assert_eq!(dials(&mut plan, 0), ["b:1"]);
         // The stream ends: they are looked for at once, and gone only when their ports refuse.
         plan.closed(stream, now);
-        assert_eq!((plan.way(&who("g", 2)), plan.streams()), (Way::None, 0));
-        plan.not_opened("c:1", Failure::Other, now, &mut actions);
+        assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));
+        plan.dial_failed("c:1", DialError::Other, now, &mut actions);
         assert_eq!(actions.len(), 2);
         for _ in 0..2 {
-            plan.not_opened("c:1", Failure::Refused, now, &mut actions);
+            plan.dial_failed("c:1", DialError::Refused, now, &mut actions);
             assert_eq!(actions[2..], [gone(2)], "told once");
         }
     }
 
     #[test]
-    fn of_two_streams_both_sides_keep_the_same() {
+    fn both_sides_keep_the_same_of_two_duplicate_streams() {
         // Both have dialed; `low` has the lower number. Whichever greeting comes first at either side, the one that `low` dialed stays.
-        let check = |me: u128, other: u128, first_dialed_here: bool, first_stays: bool| {
+        let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
             let (mut plan, mut actions) = (plan(me), Vec::new());
             let address = |here: bool| here.then_some("b:1");
             let container = ContainerId(other);
-            let first = plan.opened(container, address(first_dialed_here), Duration::ZERO, &mut actions);
-            let second = plan.opened(container, address(!first_dialed_here), Duration::ZERO, &mut actions);
+            let first = plan.opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
+            let second = plan.opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
             let closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
-            assert_eq!((second.is_none(), closed), (first_stays, !first_stays), "{me} {first_dialed_here}");
-            assert_eq!(plan.streams(), 1);
+            assert_eq!((second.is_none(), closed), (first_stays, !first_stays), "{me} {first_is_outbound}");
+            assert_eq!(plan.stream_count(), 1);
         };
         check(1, 2, true, true);
         check(1, 2, false, false);
@@ -432,32 +432,32 @@ mod tests {
     }
 
     #[test]
-    fn another_process_in_the_place_of_one_says_that_it_is_gone() {
+    fn member_seen_in_a_new_process_is_reported_as_stopped() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         let old = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
-        plan.told(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
+        plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
         let new = plan.opened(ContainerId(10), None, now, &mut actions).expect("wanted");
-        plan.told(new, roster(&[(1, 4)]), now, &mut actions);
+        plan.apply_roster(new, roster(&[(1, 4)]), now, &mut actions);
         assert_eq!(actions, [gone(1)]);
-        assert_eq!((plan.way(&who("g", 1)), plan.way(&who("g", 2))), (Way::Over(new), Way::Over(old)));
-        assert!(plan.speaks_for(new, &who("g", 1)) && !plan.speaks_for(old, &who("g", 1)));
+        assert_eq!((plan.next_hop(&group_member("g", 1)), plan.next_hop(&group_member("g", 2))), (NextHop::Stream(new), NextHop::Stream(old)));
+        assert!(plan.is_stream_of(new, &group_member("g", 1)) && !plan.is_stream_of(old, &group_member("g", 1)));
     }
 
     #[test]
-    fn strangers_are_not_kept() {
+    fn streams_without_a_shared_group_are_closed() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         let stream = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
-        plan.told(stream, roster(&[(7, 1)]), now, &mut actions);
-        assert_eq!((actions, plan.streams()), (vec![Action::Close { stream }], 0));
+        plan.apply_roster(stream, roster(&[(7, 1)]), now, &mut actions);
+        assert_eq!((actions, plan.stream_count()), (vec![Action::Close { stream }], 0));
         let mut actions = Vec::new();
         for number in 0..STREAMS_MAX {
             assert!(plan.opened(ContainerId(100 + number as u128), None, now, &mut actions).is_some());
         }
         assert_eq!(plan.opened(ContainerId(99), None, now, &mut actions), None);
         // The last member leaves: nobody is needed any more, and whoever has not said who is there is waited for.
-        plan.ended(&who("g", 0), now, &mut actions);
-        assert_eq!((plan.streams(), plan.next_due()), (STREAMS_MAX, None));
+        plan.remove_member(&group_member("g", 0), now, &mut actions);
+        assert_eq!((plan.stream_count(), plan.next_due()), (STREAMS_MAX, None));
     }
 }

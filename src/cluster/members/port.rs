@@ -6,69 +6,69 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
-use super::Hand;
+use super::HandoffSender;
 use super::owner::Event;
 use super::plan::ContainerId;
 use crate::env::mailbox::Sender;
-use crate::env::{Acceptor, Arrival, Places, Stream, TaskKind, Tasks, WhenFull};
+use crate::env::{Acceptor, AcceptedConnection, ConnectionLimit, Stream, TaskKind, Tasks, WhenFull};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 
 /// How long a connection may take to say what it is. A Java slave speaks after 5 s.
-const PATIENCE: Duration = Duration::from_secs(6);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Connections of one port that have not said what they are; more are closed.
-const UNKNOWN_MAX: u64 = 64;
+const UNIDENTIFIED_MAX: u64 = 64;
 
 /// Pause when less than four bytes have come.
-const PAUSE: Duration = Duration::from_millis(20);
+const PEEK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The port of one member.
 #[derive(Clone)]
-pub(super) struct Port {
+pub(super) struct MemberListener {
     pub(super) owner: Arc<str>,
     pub(super) tasks: Tasks,
     pub(super) events: Sender<Event>,
-    pub(super) hand: Hand,
+    pub(super) handoff: HandoffSender,
 }
 
-impl Port {
+impl MemberListener {
     /// Accepts until the tasks are told to end.
     pub(super) async fn run(self, listener: TcpListener) {
-        let unknown = Places::new(UNKNOWN_MAX, WhenFull::Close("too many do not say what they are"));
-        let mut acceptor = Acceptor::new(listener, &self.owner, &unknown);
+        let limit = ConnectionLimit::new(UNIDENTIFIED_MAX, WhenFull::Close("too many do not say what they are"));
+        let mut acceptor = Acceptor::new(listener, &self.owner, &limit);
         loop {
-            let arrived = tokio::select! {
+            let result = tokio::select! {
                 () = self.tasks.cancelled() => return,
                 arrived = acceptor.next() => arrived,
             };
-            if let Ok(arrival) = arrived {
-                drop(self.tasks.spawn(TaskKind::Members, &self.owner, self.clone().take(arrival)));
+            if let Ok(accepted) = result {
+                drop(self.tasks.spawn(TaskKind::Members, &self.owner, self.clone().handle_connection(accepted)));
             }
         }
     }
 
-    async fn take(self, Arrival { stream, place }: Arrival) {
+    async fn handle_connection(self, AcceptedConnection { stream, permit }: AcceptedConnection) {
         let remote = stream.remote();
-        let sorted = tokio::select! {
+        let classified = tokio::select! {
             () = self.tasks.cancelled() => None,
-            sorted = tokio::time::timeout(PATIENCE, sort(stream)) => sorted.ok().flatten(),
+            sorted = tokio::time::timeout(IDENTIFY_TIMEOUT, classify(stream)) => sorted.ok().flatten(),
         };
         // It is known now, and counted by who gets it.
-        drop(place);
-        match sorted {
-            Some(sorted) => self.pass_on(sorted).await,
+        drop(permit);
+        match classified {
+            Some(classified) => self.forward(classified).await,
             None => tracing::debug!(broker = %self.owner, %remote, "neither a member nor a slave, closed"),
         }
     }
 
-    async fn pass_on(&self, (stream, container): (Stream, Option<ContainerId>)) {
+    async fn forward(&self, (stream, container): (Stream, Option<ContainerId>)) {
         match container {
             Some(container) => {
                 // An error means that the process is ending.
                 let _stopped = self.events.send(Event::Accepted { container, stream }).await;
             }
             None => {
-                if let Err(refused) = self.hand.try_send(stream) {
+                if let Err(refused) = self.handoff.try_send(stream) {
                     let remote = refused.into_inner().remote();
                     tracing::debug!(broker = %self.owner, %remote, "the broker takes no connection for the log now");
                 }
@@ -79,14 +79,14 @@ impl Port {
 
 /// The connection with its container when it is a stream of one, whose greeting was read; none when it is nothing at all. Of a connection for the log
 /// nothing was read.
-async fn sort(mut stream: Stream) -> Option<(Stream, Option<ContainerId>)> {
+async fn classify(mut stream: Stream) -> Option<(Stream, Option<ContainerId>)> {
     let mut first = [0; 4];
     loop {
         match stream.peek(&mut first).await {
             Ok(4) => break,
             Ok(0) | Err(_) => return None,
             // A greeting is written at once, so this is rare.
-            Ok(_) => tokio::time::sleep(PAUSE).await,
+            Ok(_) => tokio::time::sleep(PEEK_INTERVAL).await,
         }
     }
     if i32::from_be_bytes(first) != GREETING {

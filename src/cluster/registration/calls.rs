@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::plan::{Outcome, What};
-use super::{Membership, Registration, Second};
+use super::plan::{Outcome, CallKind};
+use super::{Membership, Registration, DuplicateMaster};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
@@ -33,21 +33,21 @@ impl EncodedBody {
 }
 
 /// The request to send.
-pub(super) fn command(what: What, registration: &Registration, body: &EncodedBody) -> Command {
-    match what {
-        What::Register => register(registration, body),
-        What::Query => query(registration),
-        What::Unregister => about(request::UNREGISTER_BROKER, registration),
+pub(super) fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
+    match kind {
+        CallKind::Register => register(registration, body),
+        CallKind::Query => query(registration),
+        CallKind::Unregister => broker_request(request::UNREGISTER_BROKER, registration),
         // Whoever is asked for the version of a broker's topics takes that as a sign of life (`sendHeartbeatViaDataVersion`).
-        What::Heartbeat if asks_old(registration) => query(registration),
-        What::Heartbeat => heartbeat(registration),
-        What::Members => members(registration),
+        CallKind::Heartbeat if uses_legacy_requests(registration) => query(registration),
+        CallKind::Heartbeat => heartbeat(registration),
+        CallKind::Members => members(registration),
     }
 }
 
 fn query(registration: &Registration) -> Command {
     let version = &registration.body.topic_config_serialize_wrapper.data_version;
-    Command { body: json::to_java(version).into(), ..about(request::QUERY_DATA_VERSION, registration) }
+    Command { body: json::to_java(version).into(), ..broker_request(request::QUERY_DATA_VERSION, registration) }
 }
 
 fn heartbeat(registration: &Registration) -> Command {
@@ -70,7 +70,7 @@ fn heartbeat(registration: &Registration) -> Command {
 /// Who is in the group (`BrokerOuterAPI.syncBrokerMemberGroup`).
 fn members(registration: &Registration) -> Command {
     let identity = &registration.identity;
-    if asks_old(registration) {
+    if uses_legacy_requests(registration) {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         let topic = format!("{}{}", topic_name::SYNC_BROKER_MEMBER_PREFIX, identity.name);
         RouteRequest { topic: &topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
@@ -81,7 +81,7 @@ fn members(registration: &Registration) -> Command {
     command
 }
 
-fn asks_old(registration: &Registration) -> bool {
+fn uses_legacy_requests(registration: &Registration) -> bool {
     registration.group.is_some_and(|group| group.old_name_servers)
 }
 
@@ -103,7 +103,7 @@ fn register(registration: &Registration, body: &EncodedBody) -> Command {
     command
 }
 
-fn about(code: i32, registration: &Registration) -> Command {
+fn broker_request(code: i32, registration: &Registration) -> Command {
     let mut command = Command { code, ..Command::default() };
     let header = BrokerRequest {
         broker_name: &registration.identity.name,
@@ -122,47 +122,47 @@ fn not_active_timeout(registration: &Registration) -> Option<i64> {
 }
 
 /// What an answer means.
-pub(super) fn outcome(what: What, registration: &Registration, answer: &Command) -> Outcome {
+pub(super) fn parse_response(kind: CallKind, registration: &Registration, response: &Command) -> Outcome {
     // A topic that no member has registered yet.
-    if what == What::Members && answer.code == response::TOPIC_NOT_EXIST && asks_old(registration) {
+    if kind == CallKind::Members && response.code == response::TOPIC_NOT_EXIST && uses_legacy_requests(registration) {
         return Outcome::Members(Members::default());
     }
-    if answer.code != response::SUCCESS {
-        let error = format!("code {}: {}", answer.code, answer.remark.as_deref().unwrap_or("no remark"));
-        let is_second = what == What::Register && registration.id == BrokerId::MASTER && named_master(answer).is_some();
-        if !is_second {
+    if response.code != response::SUCCESS {
+        let error = format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark"));
+        let is_duplicate = kind == CallKind::Register && registration.id == BrokerId::MASTER && master_from_response(response).is_some();
+        if !is_duplicate {
             return Outcome::Refused(error);
         }
-        let has_less = SecondMasterResponse::decode(&answer.ext).is_ok_and(|header| header.has_less == Some(true));
-        return Outcome::Second(Second { reason: error, has_less });
+        let has_shorter_log = SecondMasterResponse::decode(&response.ext).is_ok_and(|header| header.has_less == Some(true));
+        return Outcome::DuplicateMaster(DuplicateMaster { reason: error, has_shorter_log });
     }
-    match what {
-        What::Register => return named_master(answer).map_or(Outcome::Done, Outcome::Master),
-        What::Heartbeat | What::Unregister => return Outcome::Done,
-        What::Members => return known_members(registration, &answer.body.to_bytes()),
-        What::Query => {}
+    match kind {
+        CallKind::Register => return master_from_response(response).map_or(Outcome::Done, Outcome::Master),
+        CallKind::Heartbeat | CallKind::Unregister => return Outcome::Done,
+        CallKind::Members => return parse_members(registration, &response.body.to_bytes()),
+        CallKind::Query => {}
     }
-    let changed = QueryDataVersionResponse::decode(&answer.ext).map_or(true, |header| header.changed);
-    let body = answer.body.to_bytes();
+    let changed = QueryDataVersionResponse::decode(&response.ext).map_or(true, |header| header.changed);
+    let body = response.body.to_bytes();
     let known = (!body.is_empty()).then(|| json::from_java::<DataVersion>(&body));
-    let ours = &registration.body.topic_config_serialize_wrapper.data_version;
+    let local_version = &registration.body.topic_config_serialize_wrapper.data_version;
     // Java 4.9 answers without a body when it knows nothing, and with a version it may call unchanged when it is not ours.
-    let other = matches!(known, Some(Ok(version)) if version != *ours);
-    Outcome::Changed(changed || other)
+    let differs = matches!(known, Some(Ok(version)) if version != *local_version);
+    Outcome::Changed(changed || differs)
 }
 
 /// The master in the answer to a slave's registration.
-fn named_master(answer: &Command) -> Option<Upstream> {
-    let header = RegisterBrokerResponse::decode(&answer.ext).ok()?;
-    let named = |address: Option<&str>| address.filter(|text| !text.is_empty()).map(str::to_owned);
-    let address = named(header.master_address)?;
-    Some(Upstream { address: Some(address), ha_address: named(header.ha_server_address), local_link: None })
+fn master_from_response(response: &Command) -> Option<Upstream> {
+    let header = RegisterBrokerResponse::decode(&response.ext).ok()?;
+    let non_empty = |address: Option<&str>| address.filter(|text| !text.is_empty()).map(str::to_owned);
+    let address = non_empty(header.master_address)?;
+    Some(Upstream { address: Some(address), ha_address: non_empty(header.ha_server_address), local_link: None })
 }
 
 /// The members in the answer to 901 or 105; a name that belongs to another cluster too is not this group.
-fn known_members(registration: &Registration, body: &[u8]) -> Outcome {
+fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
     let BrokerIdentity { cluster, name, .. } = &registration.identity;
-    let known = if asks_old(registration) {
+    let known = if uses_legacy_requests(registration) {
         json::from_java::<TopicRouteData>(body).map(|route| {
             let group =
                 route.broker_datas.into_iter().find(|data| data.broker_name == *name && data.cluster == *cluster);
@@ -199,7 +199,7 @@ mod tests {
             ha_address: "h:2".into(),
             zone: None,
             group: Some(group),
-            looks_for_others: false,
+            queries_members: false,
             period: Duration::from_secs(30),
             timeout: Duration::from_secs(24),
             force: true,
@@ -208,30 +208,30 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_and_questions_are_such_as_the_name_servers_know() {
-        let check = |what, old, code, fields: &[(&str, &str)], has_body| {
+    fn heartbeats_and_member_queries_match_the_name_server_version() {
+        let check = |kind, old, code, fields: &[(&str, &str)], has_body| {
             let registration = registration(old);
-            let command = command(what, &registration, &EncodedBody::new(&registration));
+            let command = command(kind, &registration, &EncodedBody::new(&registration));
             let mut got: Vec<_> = command.ext.iter().collect();
             got.sort_unstable();
             let got: Vec<_> = got.into_iter().filter(|(name, _)| *name != "bodyCrc32").collect();
             assert_eq!((command.code, &got[..], !command.body.to_bytes().is_empty()), (code, fields, has_body));
         };
-        let about = [("brokerAddr", "h:1"), ("brokerId", "1"), ("brokerName", "a"), ("clusterName", "c")];
+        let broker_request = [("brokerAddr", "h:1"), ("brokerId", "1"), ("brokerName", "a"), ("clusterName", "c")];
         let with = |name, value| {
-            let mut fields = [&about[..], &[(name, value)]].concat();
+            let mut fields = [&broker_request[..], &[(name, value)]].concat();
             fields.sort_unstable();
             fields
         };
-        check(What::Heartbeat, true, 322, &about, true);
-        check(What::Heartbeat, false, 904, &with("heartbeatTimeoutMills", "10000"), false);
-        check(What::Members, false, 901, &[("brokerName", "a"), ("clusterName", "c")], false);
+        check(CallKind::Heartbeat, true, 322, &broker_request, true);
+        check(CallKind::Heartbeat, false, 904, &with("heartbeatTimeoutMills", "10000"), false);
+        check(CallKind::Members, false, 901, &[("brokerName", "a"), ("clusterName", "c")], false);
         let topic = [("acceptStandardJsonOnly", "true"), ("topic", "rmq_sys_SYNC_BROKER_MEMBER_a")];
-        check(What::Members, true, 105, &topic, false);
+        check(CallKind::Members, true, 105, &topic, false);
         let mut register = with("heartbeatTimeoutMillis", "10000");
         register.extend([("compressed", "false"), ("enableActingMaster", "true"), ("haServerAddr", "h:2")]);
         register.sort_unstable();
-        check(What::Register, true, 103, &register, true);
+        check(CallKind::Register, true, 103, &register, true);
     }
 
     #[test]
@@ -239,10 +239,10 @@ mod tests {
         let check = |id: i64| {
             let registration = Registration { id: BrokerId(id), ..registration(true) };
             let body = EncodedBody::new(&registration);
-            for what in [What::Register, What::Query, What::Heartbeat, What::Unregister] {
-                let command = command(what, &registration, &body);
+            for kind in [CallKind::Register, CallKind::Query, CallKind::Heartbeat, CallKind::Unregister] {
+                let command = command(kind, &registration, &body);
                 let found = command.ext.iter().find(|(name, _)| *name == "brokerId");
-                assert_eq!(found, Some(("brokerId", id.to_string().as_str())), "{what:?}");
+                assert_eq!(found, Some(("brokerId", id.to_string().as_str())), "{kind:?}");
             }
         };
         check(0);
@@ -250,15 +250,15 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_names_the_members_or_says_why_not() {
+    fn member_response_is_parsed_into_members_or_an_error() {
         let check = |old, code, body: &'static str, expected: Result<&[i64], &str>| {
-            let answer = Command { code, body: Bytes::from_static(body.as_bytes()).into(), ..Command::default() };
+            let response = Command { code, body: Bytes::from_static(body.as_bytes()).into(), ..Command::default() };
             let members = |ids: &[i64]| Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}:1"))).collect());
             let expected = match expected {
                 Ok(ids) => Outcome::Members(members(ids)),
                 Err(error) => Outcome::Refused(error.to_owned()),
             };
-            assert_eq!(outcome(What::Members, &registration(old), &answer), expected);
+            assert_eq!(parse_response(CallKind::Members, &registration(old), &response), expected);
         };
         let group = r#"{"brokerMemberGroup":{"brokerAddrs":{0:"h0:1",2:"h2:1"},"brokerName":"a","cluster":"c"}}"#;
         check(false, 0, group, Ok(&[0, 2]));

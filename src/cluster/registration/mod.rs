@@ -39,7 +39,7 @@ pub struct Registration {
     /// With `enableSlaveActingMaster`: how it keeps in touch with its group.
     pub group: Option<Membership>,
     /// It asks for the others of its name also without that: now and with each period.
-    pub looks_for_others: bool,
+    pub queries_members: bool,
     /// `registerNameServerPeriod`, kept between 10 and 60 s.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: how long a NameServer may take to answer.
@@ -67,11 +67,11 @@ pub struct Membership {
 
 /// A master that is not served, because another one of its name lives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Second {
+pub struct DuplicateMaster {
     /// The NameServer's words.
     pub reason: String,
     /// The other one has more in its log, so this one is not to take its place when it goes.
-    pub has_less: bool,
+    pub has_shorter_log: bool,
 }
 
 /// How a NameServer is doing.

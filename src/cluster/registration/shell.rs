@@ -7,21 +7,21 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use super::calls;
-use super::plan::{Call, Clocks, Note, Outcome, Plan, What};
-use super::{NameServerStatus, Registration, Second};
+use super::plan::{Call, Timestamps, LogEvent, Outcome, RegistrationPlan, CallKind};
+use super::{NameServerStatus, Registration, DuplicateMaster};
 use crate::broker::{Members, Upstream};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
-use crate::env::sleep_if;
+use crate::env::sleep_or_pending;
 use crate::env::{Clock, Env, TaskKind, Tasks};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
 /// Events that may wait for the owner task; senders wait beyond that.
-const WAITING_MAX: usize = 1024;
+const QUEUED_EVENTS_MAX: usize = 1024;
 /// How long leaving may take at all NameServers together.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(3);
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long [`Registrar::update_and_wait`] waits for NameServers that do not answer.
-const UPDATE_PATIENCE: Duration = Duration::from_secs(3);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a NameServer may take to say who is in a group (Java: 3 s).
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,19 +33,19 @@ pub struct Registrar {
     status: watch::Receiver<Vec<NameServerStatus>>,
     masters: watch::Receiver<BTreeMap<BrokerIdentity, Upstream>>,
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
-    seconds: watch::Receiver<BTreeMap<BrokerIdentity, Second>>,
+    duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     tasks: Tasks,
 }
 
 enum Event {
     Update(Box<Registration>, oneshot::Sender<()>),
     Remove(BrokerIdentity, oneshot::Sender<()>),
-    Forget(BrokerIdentity),
+    AbandonUnregister(BrokerIdentity),
     AskMembers(BrokerIdentity),
     SeekMaster(BrokerIdentity, bool),
     RemoveAll(oneshot::Sender<()>),
     SetNameServers(Vec<String>),
-    Ended { call: Call, outcome: Outcome, connection: Option<Connection> },
+    CallCompleted { call: Call, outcome: Outcome, connection: Option<Connection> },
 }
 
 impl Registrar {
@@ -54,40 +54,40 @@ impl Registrar {
     pub fn start(name_servers: &[String], env: &Env, transport: &Arc<Transport>) -> Registrar {
         let tasks = env.tasks.child();
         let owner: Arc<str> = "registration".into();
-        let closed = Arc::new(Closed::default());
+        let closed = Arc::new(ClosedConnections::default());
         let service: Arc<dyn Service> = Arc::clone(&closed) as Arc<dyn Service>;
         let client = Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, Some(service));
-        let (events, arrivals) = mailbox::bounded(WAITING_MAX);
-        let mut plan = Plan::default();
+        let (events, event_receiver) = mailbox::bounded(QUEUED_EVENTS_MAX);
+        let mut plan = RegistrationPlan::default();
         plan.set_name_servers(name_servers, now(&*env.clock));
-        let (publish, status) = watch::channel(plan.status());
+        let (publish_status, status) = watch::channel(plan.status());
         let (publish_masters, masters) = watch::channel(BTreeMap::new());
         let (publish_members, members) = watch::channel(BTreeMap::new());
-        let (publish_seconds, seconds) = watch::channel(BTreeMap::new());
-        let shell = Shell {
+        let (publish_duplicates, duplicates) = watch::channel(BTreeMap::new());
+        let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
             client,
-            arrivals,
+            event_receiver,
             events: events.clone(),
             closed,
             connections: HashMap::new(),
-            settling: Vec::new(),
-            leaving: Vec::new(),
-            publish,
+            update_waiters: Vec::new(),
+            removal_waiters: Vec::new(),
+            publish_status,
             publish_masters,
             publish_members,
-            publish_seconds,
+            publish_duplicates,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
-        tasks.spawn(TaskKind::Registration, &owner, shell.run());
-        Registrar { events, status, masters, members, seconds, tasks }
+        tasks.spawn(TaskKind::Registration, &owner, actor.run());
+        Registrar { events, status, masters, members, duplicate_masters: duplicates, tasks }
     }
 
     /// A broker came, or its topics changed: they are registered soon, several changes together.
     pub async fn update(&self, registration: Registration) {
-        let (done, _nobody_waits) = oneshot::channel();
+        let (done, _receiver) = oneshot::channel();
         self.send(Event::Update(Box::new(registration), done)).await;
     }
 
@@ -97,16 +97,16 @@ impl Registrar {
         let (done, settled) = oneshot::channel();
         self.send(Event::Update(Box::new(registration), done)).await;
         // Whichever comes first, the caller goes on.
-        let _outcome = tokio::time::timeout(UPDATE_PATIENCE, settled).await;
+        let _outcome = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
     }
 
     /// Unregisters a broker everywhere, in parallel, within 3 s.
     pub async fn remove(&self, identity: &BrokerIdentity) {
-        let (done, gone) = oneshot::channel();
+        let (done, unregistered) = oneshot::channel();
         self.send(Event::Remove(identity.clone(), done)).await;
-        if tokio::time::timeout(LEAVE_PATIENCE, gone).await.is_err() {
+        if tokio::time::timeout(UNREGISTER_TIMEOUT, unregistered).await.is_err() {
             tracing::warn!(broker = %identity, "some NameServers did not answer when the broker unregistered; they drop it by themselves");
-            self.send(Event::Forget(identity.clone())).await;
+            self.send(Event::AbandonUnregister(identity.clone())).await;
         }
     }
 
@@ -155,8 +155,8 @@ impl Registrar {
 
     /// The masters of this container that are not served, because another one of their name lives.
     #[must_use]
-    pub fn seconds(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Second>> {
-        self.seconds.clone()
+    pub fn duplicate_masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>> {
+        self.duplicate_masters.clone()
     }
 
     /// Asks at once who is in the group of this broker, and says that it is there. Never blocks; what does not fit is asked within the period anyway.
@@ -167,15 +167,15 @@ impl Registrar {
     }
 
     /// A slave has lost its master, or found it. While it seeks, NameServers are asked every second where it is.
-    pub async fn seek_master(&self, identity: &BrokerIdentity, seeks: bool) {
-        self.send(Event::SeekMaster(identity.clone(), seeks)).await;
+    pub async fn seek_master(&self, identity: &BrokerIdentity, seeks_master: bool) {
+        self.send(Event::SeekMaster(identity.clone(), seeks_master)).await;
     }
 
     /// Unregisters all brokers, in parallel, within 3 s, and ends.
     pub async fn stop(&self) {
-        let (done, gone) = oneshot::channel();
+        let (done, unregistered) = oneshot::channel();
         self.send(Event::RemoveAll(done)).await;
-        let _within_patience = tokio::time::timeout(LEAVE_PATIENCE, gone).await;
+        let _timed_out = tokio::time::timeout(UNREGISTER_TIMEOUT, unregistered).await;
         self.tasks.cancel();
         self.tasks.ended().await;
     }
@@ -189,12 +189,12 @@ impl Registrar {
 
 /// Connections that ended, seen from the client.
 #[derive(Debug, Default)]
-struct Closed {
+struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
     added: Notify,
 }
 
-impl Service for Closed {
+impl Service for ClosedConnections {
     /// NameServers ask brokers nothing over these connections; dropping the request says so.
     fn request(&self, request: Request) {
         drop(request);
@@ -206,26 +206,26 @@ impl Service for Closed {
     }
 }
 
-struct Shell {
-    plan: Plan,
+struct RegistrarActor {
+    plan: RegistrationPlan,
     clock: Arc<dyn Clock>,
     client: Client,
-    arrivals: Receiver<Event>,
+    event_receiver: Receiver<Event>,
     events: Sender<Event>,
-    closed: Arc<Closed>,
+    closed: Arc<ClosedConnections>,
     /// The connection last used to each NameServer.
     connections: HashMap<String, ConnectionId>,
-    settling: Vec<(BrokerIdentity, u64, oneshot::Sender<()>)>,
-    leaving: Vec<(Vec<BrokerIdentity>, oneshot::Sender<()>)>,
-    publish: watch::Sender<Vec<NameServerStatus>>,
+    update_waiters: Vec<(BrokerIdentity, u64, oneshot::Sender<()>)>,
+    removal_waiters: Vec<(Vec<BrokerIdentity>, oneshot::Sender<()>)>,
+    publish_status: watch::Sender<Vec<NameServerStatus>>,
     publish_masters: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
     publish_members: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
-    publish_seconds: watch::Sender<BTreeMap<BrokerIdentity, Second>>,
+    publish_duplicates: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     tasks: Tasks,
     owner: Arc<str>,
 }
 
-impl Shell {
+impl RegistrarActor {
     async fn run(mut self) {
         let closed = Arc::clone(&self.closed);
         let tasks = self.tasks.clone();
@@ -235,21 +235,21 @@ impl Shell {
                 biased;
                 () = tasks.cancelled() => return,
                 () = closed.added.notified() => self.handle_closed(),
-                event = self.arrivals.recv() => match event {
+                event = self.event_receiver.recv() => match event {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                () = sleep_if(wake) => {}
+                () = sleep_or_pending(wake) => {}
             }
-            for call in self.plan.due(now(&*self.clock)) {
-                self.call(call);
+            for call in self.plan.take_due_calls(now(&*self.clock)) {
+                self.spawn_call(call);
             }
-            publish(&self.publish, &self.plan.status());
+            publish(&self.publish_status, &self.plan.status());
             publish(&self.publish_masters, self.plan.masters());
             publish(&self.publish_members, self.plan.members());
-            publish(&self.publish_seconds, self.plan.seconds());
+            publish(&self.publish_duplicates, self.plan.duplicates());
             // After the news: whoever waits for a removal finds nothing old.
-            self.answer();
+            self.notify_waiters();
         }
     }
 
@@ -259,33 +259,33 @@ impl Shell {
             Event::Update(registration, done) => {
                 let identity = registration.identity.clone();
                 let revision = self.plan.update(*registration, now);
-                self.settling.push((identity, revision, done));
+                self.update_waiters.push((identity, revision, done));
             }
             Event::Remove(identity, done) => {
                 self.plan.remove(&identity);
-                self.leaving.push((vec![identity], done));
+                self.removal_waiters.push((vec![identity], done));
             }
-            Event::Forget(identity) => self.plan.forget(&identity),
+            Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
             Event::AskMembers(identity) => self.plan.ask_members(&identity, now),
-            Event::SeekMaster(identity, seeks) => self.plan.seek_master(&identity, seeks, now),
+            Event::SeekMaster(identity, seeks_master) => self.plan.seek_master(&identity, seeks_master, now),
             Event::RemoveAll(done) => {
                 let all = self.plan.brokers();
                 for identity in &all {
                     self.plan.remove(identity);
                 }
-                self.leaving.push((all, done));
+                self.removal_waiters.push((all, done));
             }
             Event::SetNameServers(list) => self.plan.set_name_servers(&list, now),
-            Event::Ended { call, outcome, connection } => self.end(&call, outcome, connection, now),
+            Event::CallCompleted { call, outcome, connection } => self.complete_call(&call, outcome, connection, now),
         }
     }
 
-    fn end(&mut self, call: &Call, outcome: Outcome, connection: Option<Connection>, now: Clocks) {
-        let identity = &call.registrant.registration.identity;
-        match self.plan.ended(&call.server, identity, call.what, outcome, now) {
-            Some(Note::Registered) => tracing::info!(broker = %identity, name_server = call.server, "registered"),
-            Some(Note::Failed(error)) => {
-                tracing::warn!(broker = %identity, name_server = call.server, what = ?call.what, error, "NameServer failed, trying again");
+    fn complete_call(&mut self, call: &Call, outcome: Outcome, connection: Option<Connection>, now: Timestamps) {
+        let identity = &call.payload.registration.identity;
+        match self.plan.complete(&call.server, identity, call.kind, outcome, now) {
+            Some(LogEvent::Registered) => tracing::info!(broker = %identity, name_server = call.server, "registered"),
+            Some(LogEvent::Failed(error)) => {
+                tracing::warn!(broker = %identity, name_server = call.server, what = ?call.kind, error, "NameServer failed, trying again");
             }
             None => {}
         }
@@ -310,11 +310,11 @@ impl Shell {
         }
     }
 
-    fn call(&self, call: Call) {
+    fn spawn_call(&self, call: Call) {
         let (client, events) = (self.client.clone(), self.events.clone());
         let task = async move {
-            let (outcome, connection) = carry_out(&client, &call).await;
-            if events.send(Event::Ended { call, outcome, connection }).await.is_err() {
+            let (outcome, connection) = execute_call(&client, &call).await;
+            if events.send(Event::CallCompleted { call, outcome, connection }).await.is_err() {
                 tracing::debug!("a NameServer answered after the registrar had stopped");
             }
         };
@@ -322,44 +322,44 @@ impl Shell {
     }
 
     /// Tells those who wait that it is done. A receiver that has gone needs no answer.
-    fn answer(&mut self) {
-        for (identity, revision, done) in std::mem::take(&mut self.settling) {
+    fn notify_waiters(&mut self) {
+        for (identity, revision, done) in std::mem::take(&mut self.update_waiters) {
             if self.plan.is_settled(&identity, revision) {
                 let _gone = done.send(());
             } else if !done.is_closed() {
-                self.settling.push((identity, revision, done));
+                self.update_waiters.push((identity, revision, done));
             }
         }
-        for (identities, done) in std::mem::take(&mut self.leaving) {
-            if identities.iter().all(|identity| self.plan.is_gone(identity)) {
+        for (identities, done) in std::mem::take(&mut self.removal_waiters) {
+            if identities.iter().all(|identity| self.plan.is_unregistered(identity)) {
                 let _gone = done.send(());
             } else if !done.is_closed() {
-                self.leaving.push((identities, done));
+                self.removal_waiters.push((identities, done));
             }
         }
     }
 }
 
-async fn carry_out(client: &Client, call: &Call) -> (Outcome, Option<Connection>) {
+async fn execute_call(client: &Client, call: &Call) -> (Outcome, Option<Connection>) {
     let unreachable = |error: &dyn std::fmt::Display| Outcome::Unreachable(error.to_string());
     let connection = match client.connect(&call.server).await {
         Ok(connection) => connection,
         Err(error) => return (unreachable(&error), None),
     };
-    let registration = &call.registrant.registration;
-    let command = calls::command(call.what, registration, call.registrant.body());
-    let timeout = match call.what {
-        What::Unregister => LEAVE_PATIENCE,
-        What::Members => MEMBERS_TIMEOUT,
+    let registration = &call.payload.registration;
+    let command = calls::command(call.kind, registration, call.payload.body());
+    let timeout = match call.kind {
+        CallKind::Unregister => UNREGISTER_TIMEOUT,
+        CallKind::Members => MEMBERS_TIMEOUT,
         _ => registration.timeout,
     };
-    let outcome = match call.what {
-        What::Heartbeat => match connection.push(command) {
+    let outcome = match call.kind {
+        CallKind::Heartbeat => match connection.push(command) {
             Ok(()) => Outcome::Done,
             Err(error) => unreachable(&error),
         },
         _ => match connection.call(command, timeout).await {
-            Ok(answer) => calls::outcome(call.what, registration, &answer),
+            Ok(response) => calls::parse_response(call.kind, registration, &response),
             Err(error) => unreachable(&error),
         },
     };
@@ -377,6 +377,6 @@ fn publish<T: PartialEq + Clone>(to: &watch::Sender<T>, new: &T) {
     });
 }
 
-fn now(clock: &dyn Clock) -> Clocks {
-    Clocks { monotonic: clock.monotonic(), wall: Millis(clock.now_millis()) }
+fn now(clock: &dyn Clock) -> Timestamps {
+    Timestamps { monotonic: clock.monotonic(), wall: Millis(clock.now_millis()) }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Call, Clocks, Outcome, Plan, What};
+use super::plan::{Call, Timestamps, Outcome, RegistrationPlan, CallKind};
 use super::{Membership, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::register::RegisterBrokerBody;
@@ -13,7 +13,7 @@ enum Event {
     Wait(u64),
     Update(&'static str),
     /// A broker that asks before it registers.
-    UpdateAsking(&'static str),
+    UpdateUnforced(&'static str),
     /// A broker of a group, with a heartbeat every 2 s and a question for members every 3 s; whether it is joining.
     UpdateGroup(&'static str, bool),
     AskMembers(&'static str),
@@ -21,24 +21,24 @@ enum Event {
     Forget(&'static str),
     NameServers(&'static [&'static str]),
     /// A registration, query or unregistration has ended.
-    Ended(&'static str, &'static str, Outcome),
+    Completed(&'static str, &'static str, Outcome),
     /// A heartbeat was sent.
-    Beat(&'static str, &'static str),
+    HeartbeatSent(&'static str, &'static str),
     /// An answer to a question for members: their ids, or none.
-    Told(&'static str, &'static str, Option<&'static [i64]>),
-    Lost(&'static str),
+    MembersResponse(&'static str, &'static str, Option<&'static [i64]>),
+    ConnectionLost(&'static str),
 }
 
 use Event::{
-    AskMembers, Beat, Ended, Forget, Lost, NameServers, Remove, Told, Update, UpdateAsking, UpdateGroup, Wait,
+    AskMembers, HeartbeatSent, Completed, Forget, ConnectionLost, NameServers, Remove, MembersResponse, Update, UpdateUnforced, UpdateGroup, Wait,
 };
 
 fn done(server: &'static str, broker: &'static str) -> Event {
-    Ended(server, broker, Outcome::Done)
+    Completed(server, broker, Outcome::Done)
 }
 
 fn failed(server: &'static str, broker: &'static str) -> Event {
-    Ended(server, broker, Outcome::Unreachable("refused".into()))
+    Completed(server, broker, Outcome::Unreachable("refused".into()))
 }
 
 fn identity(name: &str) -> BrokerIdentity {
@@ -53,7 +53,7 @@ fn registration(name: &str) -> Registration {
         ha_address: format!("{name}:2"),
         zone: None,
         group: None,
-        looks_for_others: false,
+        queries_members: false,
         period: Duration::from_secs(30),
         timeout: Duration::from_secs(24),
         force: true,
@@ -61,34 +61,34 @@ fn registration(name: &str) -> Registration {
     }
 }
 
-fn show(call: &Call) -> String {
-    format!("{:?} {} at {}", call.what, call.registrant.registration.identity.name, call.server)
+fn describe_call(call: &Call) -> String {
+    format!("{:?} {} at {}", call.kind, call.payload.registration.identity.name, call.server)
 }
 
 /// A plan, the time, and the calls that wait for their end.
-struct Story {
-    plan: Plan,
+struct Scenario {
+    plan: RegistrationPlan,
     seconds: u64,
-    under_way: Vec<Call>,
+    in_flight: Vec<Call>,
 }
 
-impl Story {
-    fn new() -> Story {
-        Story { plan: Plan::default(), seconds: 100, under_way: Vec::new() }
+impl Scenario {
+    fn new() -> Scenario {
+        Scenario { plan: RegistrationPlan::default(), seconds: 100, in_flight: Vec::new() }
     }
 
-    fn now(&self) -> Clocks {
-        Clocks { monotonic: Duration::from_secs(self.seconds), wall: Millis(0) }
+    fn now(&self) -> Timestamps {
+        Timestamps { monotonic: Duration::from_secs(self.seconds), wall: Millis(0) }
     }
 
-    fn end(&mut self, server: &str, broker: &str, kinds: &[What], outcome: Outcome) {
-        let is_meant = |call: &Call| {
-            let name = &call.registrant.registration.identity.name;
-            (call.server.as_str(), name.as_str()) == (server, broker) && kinds.contains(&call.what)
+    fn complete(&mut self, server: &str, broker: &str, kinds: &[CallKind], outcome: Outcome) {
+        let is_match = |call: &Call| {
+            let name = &call.payload.registration.identity.name;
+            (call.server.as_str(), name.as_str()) == (server, broker) && kinds.contains(&call.kind)
         };
-        let at = self.under_way.iter().position(is_meant).expect("only what is under way ends");
-        let what = self.under_way.remove(at).what;
-        self.plan.ended(server, &identity(broker), what, outcome, self.now());
+        let at = self.in_flight.iter().position(is_match).expect("only what is under way ends");
+        let kind = self.in_flight.remove(at).kind;
+        self.plan.complete(server, &identity(broker), kind, outcome, self.now());
     }
 
     /// What is sent after an event.
@@ -100,29 +100,29 @@ impl Story {
         match event {
             Wait(wait) => self.seconds += wait,
             Update(name) => update(registration(name)),
-            UpdateAsking(name) => update(Registration { force: false, ..registration(name) }),
+            UpdateUnforced(name) => update(Registration { force: false, ..registration(name) }),
             UpdateGroup(name, joining) => update(Registration { group: Some(group(joining)), ..registration(name) }),
             AskMembers(name) => self.plan.ask_members(&identity(name), now),
             Remove(name) => self.plan.remove(&identity(name)),
-            Forget(name) => self.plan.forget(&identity(name)),
+            Forget(name) => self.plan.abandon_unregister(&identity(name)),
             NameServers(list) => {
                 self.plan.set_name_servers(&list.iter().map(ToString::to_string).collect::<Vec<_>>(), now);
             }
-            Ended(server, broker, outcome) => {
-                self.end(server, broker, &[What::Register, What::Query, What::Unregister], outcome);
+            Completed(server, broker, outcome) => {
+                self.complete(server, broker, &[CallKind::Register, CallKind::Query, CallKind::Unregister], outcome);
             }
-            Beat(server, broker) => self.end(server, broker, &[What::Heartbeat], Outcome::Done),
-            Told(server, broker, ids) => {
+            HeartbeatSent(server, broker) => self.complete(server, broker, &[CallKind::Heartbeat], Outcome::Done),
+            MembersResponse(server, broker, ids) => {
                 let unreachable = || Outcome::Unreachable("refused".into());
-                self.end(server, broker, &[What::Members], ids.map(members).map_or_else(unreachable, Outcome::Members));
+                self.complete(server, broker, &[CallKind::Members], ids.map(members).map_or_else(unreachable, Outcome::Members));
             }
-            Lost(server) => self.plan.connection_lost(server, now),
+            ConnectionLost(server) => self.plan.connection_lost(server, now),
         }
-        let calls = self.plan.due(self.now());
+        let calls = self.plan.take_due_calls(self.now());
         let next = self.plan.next_due();
         assert!(next.is_none_or(|due| due > self.now().monotonic), "something due was not sent");
-        let sent = calls.iter().map(show).collect();
-        self.under_way.extend(calls);
+        let sent = calls.iter().map(describe_call).collect();
+        self.in_flight.extend(calls);
         sent
     }
 }
@@ -143,17 +143,17 @@ fn members(ids: &[i64]) -> Members {
 
 /// After each event, what is to be sent then; in the end which broker is registered where.
 fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], registered: &[&str]) {
-    let mut story = Story::new();
-    let sent: Vec<_> = events.into_iter().map(|event| story.apply(event)).collect();
+    let mut scenario = Scenario::new();
+    let sent: Vec<_> = events.into_iter().map(|event| scenario.apply(event)).collect();
     assert_eq!(sent, expected);
-    let enrolment = story.plan.status().into_iter().flat_map(|status| {
+    let registrations = scenario.plan.status().into_iter().flat_map(|status| {
         status.registered.into_iter().map(move |identity| format!("{} at {}", identity.name, status.address))
     });
-    assert_eq!(enrolment.collect::<Vec<_>>(), registered);
+    assert_eq!(registrations.collect::<Vec<_>>(), registered);
 }
 
 #[test]
-fn each_name_server_is_told_and_none_waits_for_another() {
+fn name_servers_are_registered_with_independently() {
     check(
         [NameServers(&["n1", "n2"]), Update("a"), done("n2", "a"), Wait(31), done("n2", "a"), done("n1", "a")],
         &[&[], &["Register a at n1", "Register a at n2"], &[], &["Register a at n2"], &[], &[]],
@@ -162,7 +162,7 @@ fn each_name_server_is_told_and_none_waits_for_another() {
 }
 
 #[test]
-fn changes_during_a_call_join_into_the_next() {
+fn updates_during_a_call_are_coalesced_into_the_next() {
     check(
         [NameServers(&["n"]), Update("a"), Update("a"), Update("a"), done("n", "a"), done("n", "a")],
         &[&[], &["Register a at n"], &[], &[], &["Register a at n"], &[]],
@@ -171,7 +171,7 @@ fn changes_during_a_call_join_into_the_next() {
 }
 
 #[test]
-fn a_name_server_that_fails_is_tried_again_with_pauses_that_grow() {
+fn failing_name_server_is_retried_with_backoff() {
     check(
         [
             NameServers(&["n"]),
@@ -182,7 +182,7 @@ fn a_name_server_that_fails_is_tried_again_with_pauses_that_grow() {
             failed("n", "a"),
             Wait(1),
             Wait(1),
-            Ended("n", "a", Outcome::Refused("code 1".into())),
+            Completed("n", "a", Outcome::Refused("code 1".into())),
             Wait(4),
             done("n", "a"),
         ],
@@ -204,53 +204,53 @@ fn a_name_server_that_fails_is_tried_again_with_pauses_that_grow() {
 }
 
 #[test]
-fn a_name_server_that_forgot_us_is_told_at_once() {
+fn lost_connection_triggers_immediate_registration() {
     check(
-        [NameServers(&["n", "m"]), Update("a"), done("n", "a"), done("m", "a"), Lost("n")],
+        [NameServers(&["n", "m"]), Update("a"), done("n", "a"), done("m", "a"), ConnectionLost("n")],
         &[&[], &["Register a at m", "Register a at n"], &[], &[], &["Register a at n"]],
         &["a at m"],
     );
 }
 
 #[test]
-fn a_broker_that_asks_first_registers_only_what_changed() {
-    let start = || [NameServers(&["n"]), UpdateAsking("a"), done("n", "a"), Wait(30)];
+fn unforced_broker_registers_only_when_its_data_version_differs() {
+    let start = || [NameServers(&["n"]), UpdateUnforced("a"), done("n", "a"), Wait(30)];
     check(
-        start().into_iter().chain([Ended("n", "a", Outcome::Changed(false)), Wait(30)]),
+        start().into_iter().chain([Completed("n", "a", Outcome::Changed(false)), Wait(30)]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Query a at n"]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([Ended("n", "a", Outcome::Changed(true)), done("n", "a")]),
+        start().into_iter().chain([Completed("n", "a", Outcome::Changed(true)), done("n", "a")]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &["Register a at n"], &[]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([UpdateAsking("a"), Ended("n", "a", Outcome::Changed(false))]),
+        start().into_iter().chain([UpdateUnforced("a"), Completed("n", "a", Outcome::Changed(false))]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Register a at n"]],
         &["a at n"],
     );
 }
 
 #[test]
-fn heartbeats_go_between_registrations_and_only_to_who_knows_the_broker() {
-    let lost = || Ended("n", "a", Outcome::Unreachable("too slow".into()));
+fn heartbeats_go_only_to_name_servers_that_know_the_broker() {
+    let lost = || Completed("n", "a", Outcome::Unreachable("too slow".into()));
     check(
         [
             NameServers(&["n", "m"]),
             UpdateGroup("a", false),
             done("n", "a"),
             Wait(2),
-            Beat("n", "a"),
+            HeartbeatSent("n", "a"),
             // A registration that hangs and fails costs no heartbeat; one whose connection is gone does.
             Wait(28),
-            Beat("n", "a"),
+            HeartbeatSent("n", "a"),
             Wait(2),
             lost(),
-            Beat("n", "a"),
+            HeartbeatSent("n", "a"),
             Wait(1),
             Wait(1),
-            Lost("n"),
+            ConnectionLost("n"),
             Wait(4),
         ],
         &[
@@ -274,12 +274,12 @@ fn heartbeats_go_between_registrations_and_only_to_who_knows_the_broker() {
 }
 
 #[test]
-fn a_broker_that_joins_its_group_only_asks_who_is_there() {
+fn pre_online_broker_only_queries_members() {
     check(
         [
             NameServers(&["n"]),
             UpdateGroup("a", true),
-            Told("n", "a", Some(&[])),
+            MembersResponse("n", "a", Some(&[])),
             Wait(3),
             // Its topics change, and nobody hears of it.
             UpdateGroup("a", true),
@@ -320,15 +320,15 @@ fn a_broker_that_joins_its_group_only_asks_who_is_there() {
 }
 
 #[test]
-fn a_change_of_the_group_is_asked_for_at_once() {
+fn group_change_triggers_an_immediate_member_query() {
     check(
         [
             NameServers(&["n"]),
             UpdateGroup("a", true),
             // What is awaited may be older than the change.
             AskMembers("a"),
-            Told("n", "a", Some(&[1])),
-            Told("n", "a", Some(&[0, 1])),
+            MembersResponse("n", "a", Some(&[1])),
+            MembersResponse("n", "a", Some(&[0, 1])),
             AskMembers("a"),
             AskMembers("unknown"),
         ],
@@ -338,28 +338,28 @@ fn a_change_of_the_group_is_asked_for_at_once() {
 }
 
 #[test]
-fn a_member_is_gone_when_every_name_server_that_answers_has_dropped_it() {
+fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     let check = |events: Vec<Event>, expected: Option<&[i64]>| {
-        let mut story = Story::new();
+        let mut scenario = Scenario::new();
         for event in [NameServers(&["n", "m"]), UpdateGroup("a", true)].into_iter().chain(events) {
-            story.apply(event);
+            scenario.apply(event);
         }
-        assert_eq!(story.plan.members().get(&identity("a")), expected.map(members).as_ref());
+        assert_eq!(scenario.plan.members().get(&identity("a")), expected.map(members).as_ref());
     };
-    let both = || vec![Told("n", "a", Some(&[0, 1])), Told("m", "a", Some(&[1, 2])), Wait(3)];
+    let both = || vec![MembersResponse("n", "a", Some(&[0, 1])), MembersResponse("m", "a", Some(&[1, 2])), Wait(3)];
     let then = |more: Vec<Event>| both().into_iter().chain(more).collect::<Vec<_>>();
     check(vec![], None);
-    check(vec![Told("n", "a", None)], None);
+    check(vec![MembersResponse("n", "a", None)], None);
     // It has just started, perhaps; the other one may know more.
-    check(vec![Told("n", "a", Some(&[]))], None);
-    check(vec![Told("n", "a", Some(&[])), Told("m", "a", Some(&[1]))], Some(&[1]));
-    check(vec![Told("n", "a", Some(&[])), Told("m", "a", None)], Some(&[]));
+    check(vec![MembersResponse("n", "a", Some(&[]))], None);
+    check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", Some(&[1]))], Some(&[1]));
+    check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", None)], Some(&[]));
     check(both(), Some(&[0, 1, 2]));
-    check(then(vec![Told("n", "a", Some(&[1]))]), Some(&[1, 2]));
+    check(then(vec![MembersResponse("n", "a", Some(&[1]))]), Some(&[1, 2]));
     // What one said that fails now is forgotten; what was known when the last failed stays.
-    check(then(vec![Told("n", "a", None)]), Some(&[1, 2]));
-    check(then(vec![Told("n", "a", None), Told("m", "a", None)]), Some(&[1, 2]));
-    check(then(vec![Told("n", "a", None), Told("m", "a", None), Wait(3), Told("m", "a", Some(&[]))]), Some(&[]));
+    check(then(vec![MembersResponse("n", "a", None)]), Some(&[1, 2]));
+    check(then(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None)]), Some(&[1, 2]));
+    check(then(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None), Wait(3), MembersResponse("m", "a", Some(&[]))]), Some(&[]));
     check(then(vec![NameServers(&["n"])]), Some(&[0, 1]));
     check(then(vec![Remove("a")]), None);
 }
@@ -423,48 +423,48 @@ fn the_list_of_name_servers_may_change() {
 
 #[test]
 fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
-    let now = Clocks { monotonic: Duration::from_secs(1), wall: Millis(0) };
-    let mut plan = Plan::default();
+    let now = Timestamps { monotonic: Duration::from_secs(1), wall: Millis(0) };
+    let mut plan = RegistrationPlan::default();
     plan.set_name_servers(&["n".into(), "m".into()], now);
     let revision = plan.update(registration("a"), now);
-    assert_eq!(plan.due(now).iter().map(|call| call.what).collect::<Vec<_>>(), [What::Register, What::Register]);
+    assert_eq!(plan.take_due_calls(now).iter().map(|call| call.kind).collect::<Vec<_>>(), [CallKind::Register, CallKind::Register]);
     assert!(!plan.is_settled(&identity("a"), revision));
-    plan.ended("n", &identity("a"), What::Register, Outcome::Done, now);
+    plan.complete("n", &identity("a"), CallKind::Register, Outcome::Done, now);
     assert!(!plan.is_settled(&identity("a"), revision));
-    plan.ended("m", &identity("a"), What::Register, Outcome::Unreachable("refused".into()), now);
+    plan.complete("m", &identity("a"), CallKind::Register, Outcome::Unreachable("refused".into()), now);
     assert!(plan.is_settled(&identity("a"), revision));
     let next = plan.update(registration("a"), now);
     assert!(!plan.is_settled(&identity("a"), next));
 }
 
 /// A slave registers; each answer of a NameServer may name a master. Returns what is sent, and the master in the end.
-fn slave_story(answers: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<Upstream>) {
-    let mut plan = Plan::default();
+fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<Upstream>) {
+    let mut plan = RegistrationPlan::default();
     let (mut seconds, mut sent) = (100, Vec::new());
     let id = BrokerId(1);
     let slave = BrokerIdentity { id, ..identity("a") };
-    let now = |seconds| Clocks { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
+    let now = |seconds| Timestamps { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
     plan.set_name_servers(&["n".into(), "m".into()], now(seconds));
     plan.update(Registration { identity: slave.clone(), id, force: false, ..registration("a") }, now(seconds));
-    for (server, master, wait) in answers {
-        sent.extend(plan.due(now(seconds)).iter().map(show));
+    for (server, master, wait) in responses {
+        sent.extend(plan.take_due_calls(now(seconds)).iter().map(describe_call));
         let named = |name: &str| Upstream {
             address: Some(name.to_owned()),
             ha_address: Some(format!("{name}-ha")),
             local_link: None,
         };
         let outcome = master.map_or(Outcome::Done, |name| Outcome::Master(named(name)));
-        plan.ended(server, &slave, What::Register, outcome, now(seconds));
+        plan.complete(server, &slave, CallKind::Register, outcome, now(seconds));
         seconds += wait;
     }
-    sent.extend(plan.due(now(seconds)).iter().map(show));
+    sent.extend(plan.take_due_calls(now(seconds)).iter().map(describe_call));
     (sent, plan.masters().get(&slave).cloned())
 }
 
 #[test]
-fn a_slave_learns_its_master_and_asks_soon_again_while_there_is_none() {
-    let check = |answers: &[(&'static str, Option<&str>, u64)], sent: &[&str], master: Option<&str>| {
-        let (got, upstream) = slave_story(answers);
+fn slave_registers_frequently_until_it_learns_its_master() {
+    let check = |responses: &[(&'static str, Option<&str>, u64)], sent: &[&str], master: Option<&str>| {
+        let (got, upstream) = run_slave_scenario(responses);
         assert_eq!(got, sent);
         assert_eq!(upstream.and_then(|upstream| upstream.address).as_deref(), master);
     };
@@ -480,27 +480,27 @@ fn a_slave_learns_its_master_and_asks_soon_again_while_there_is_none() {
 }
 
 #[test]
-fn a_slave_that_has_lost_its_master_asks_where_it_is_until_it_is_found() {
-    let mut plan = Plan::default();
+fn slave_polls_for_a_lost_master_until_it_is_found() {
+    let mut plan = RegistrationPlan::default();
     let id = BrokerId(1);
     let slave = BrokerIdentity { id, ..identity("a") };
-    let now = |seconds| Clocks { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
+    let now = |seconds| Timestamps { monotonic: Duration::from_secs(seconds), wall: Millis(0) };
     plan.set_name_servers(&["n".into()], now(0));
     plan.update(Registration { identity: slave.clone(), id, force: false, ..registration("a") }, now(0));
     let named = Outcome::Master(Upstream { address: Some("old".to_owned()), ha_address: None, local_link: None });
-    let asked = |plan: &mut Plan, from: u64, to: u64| {
+    let sent_calls = |plan: &mut RegistrationPlan, from: u64, to: u64| {
         let mut sent = Vec::new();
         for seconds in from..to {
-            for call in plan.due(now(seconds)) {
-                sent.push((seconds, call.what));
-                plan.ended("n", &slave, call.what, named.clone(), now(seconds));
+            for call in plan.take_due_calls(now(seconds)) {
+                sent.push((seconds, call.kind));
+                plan.complete("n", &slave, call.kind, named.clone(), now(seconds));
             }
         }
         sent
     };
-    assert_eq!(asked(&mut plan, 0, 10), [(0, What::Register)]);
+    assert_eq!(sent_calls(&mut plan, 0, 10), [(0, CallKind::Register)]);
     plan.seek_master(&BrokerIdentity { id, ..identity("a") }, true, now(10));
-    assert_eq!(asked(&mut plan, 10, 13), [10, 11, 12].map(|seconds| (seconds, What::Register)));
+    assert_eq!(sent_calls(&mut plan, 10, 13), [10, 11, 12].map(|seconds| (seconds, CallKind::Register)));
     plan.seek_master(&BrokerIdentity { id, ..identity("a") }, false, now(13));
-    assert_eq!(asked(&mut plan, 13, 50), [(13, What::Query), (43, What::Query)]);
+    assert_eq!(sent_calls(&mut plan, 13, 50), [(13, CallKind::Query), (43, CallKind::Query)]);
 }

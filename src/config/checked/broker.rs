@@ -84,7 +84,7 @@ impl Broker {
     }
 
     /// Its name and id, which tell it from the other copies of its messages.
-    pub(in crate::config) fn title(&self) -> String {
+    pub(in crate::config) fn display_name(&self) -> String {
         format!("{}-{}", self.identity.name, self.identity.id)
     }
 
@@ -115,7 +115,7 @@ impl Broker {
 
     /// The same broker, its host names having these addresses.
     #[must_use]
-    pub fn at(&self, addresses: Addresses) -> Broker {
+    pub fn with_addresses(&self, addresses: Addresses) -> Broker {
         Broker { addresses, ..self.clone() }
     }
 
@@ -124,13 +124,13 @@ impl Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
         let controller_mode = ControllerMode::from_values(&values);
-        let member = dledger.as_ref().map(|member| BrokerId(member.me.into()));
-        let members_port = dledger.as_ref().and_then(Dledger::own).map(Peer::port);
+        let member_id = dledger.as_ref().map(|member_id| BrokerId(member_id.me.into()));
+        let dledger_port = dledger.as_ref().and_then(Dledger::local_peer).map(Peer::port);
         Broker {
             identity: BrokerIdentity {
                 cluster: values.text("brokerClusterName").to_owned(),
                 name: values.text("brokerName").to_owned(),
-                id: member.unwrap_or_else(|| BrokerId(values.number::<i64>("brokerId").max(0))),
+                id: member_id.unwrap_or_else(|| BrokerId(values.number::<i64>("brokerId").max(0))),
             },
             role: match values.text("brokerRole") {
                 _ if dledger.is_some() => Role::Dledger,
@@ -139,8 +139,8 @@ impl Broker {
                 "SYNC_MASTER" => Role::SyncMaster,
                 _ => Role::AsyncMaster,
             },
-            ports: Ports { main, fast: main - 2, ha: members_port.unwrap_or_else(|| values.number("haListenPort")) },
-            addresses: Addresses { client: ip_of(&values, "brokerIP1"), ha: ip_of(&values, "brokerIP2") },
+            ports: Ports { main, fast: main - 2, ha: dledger_port.unwrap_or_else(|| values.number("haListenPort")) },
+            addresses: Addresses { client: ip_or_unspecified(&values, "brokerIP1"), ha: ip_or_unspecified(&values, "brokerIP2") },
             store: StoreOptions::from_values(&values),
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
@@ -213,7 +213,7 @@ pub struct Ports {
 }
 
 /// Of a host name nothing is known before the broker starts.
-fn ip_of(values: &Values, key: &str) -> IpAddr {
+fn ip_or_unspecified(values: &Values, key: &str) -> IpAddr {
     values.host(key).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
 }
 

@@ -197,7 +197,7 @@ impl Controller {
 
     /// Such as `n0 of group1`.
     #[must_use]
-    pub fn title(&self) -> String {
+    pub fn display_name(&self) -> String {
         format!("{} of {}", self.id_of(self.me), self.group)
     }
 

@@ -62,7 +62,7 @@ pub fn member(id: &str) -> Option<u32> {
 impl Dledger {
     /// This broker among the peers.
     #[must_use]
-    pub fn own(&self) -> Option<&Peer> {
+    pub fn local_peer(&self) -> Option<&Peer> {
         self.peer(self.me)
     }
 

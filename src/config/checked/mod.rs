@@ -16,7 +16,7 @@ mod transactions;
 
 use std::path::PathBuf;
 
-use super::naming::Naming;
+use super::naming::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use broker::{
@@ -49,7 +49,7 @@ pub struct Config {
     /// `[[broker]]` in the order of the file, then `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
     /// Where the brokers are named, for those who change that.
-    pub(in crate::config) naming: Naming,
+    pub(in crate::config) declarations: BrokerDeclarations,
     /// `[defaults]`, for brokers that come later.
     pub(in crate::config) defaults: Vec<RawEntry>,
     /// What relative paths are relative to.
@@ -59,13 +59,13 @@ pub struct Config {
 impl Config {
     /// Whether the brokers register at the NameServer inside only, which begins when they do.
     #[must_use]
-    pub fn names_only_itself(&self) -> bool {
-        let own = |address: &String| {
+    pub fn uses_only_embedded_namesrv(&self) -> bool {
+        let is_embedded = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>().ok();
-            self.namesrv.as_ref().zip(address).is_some_and(|(inside, address)| {
-                address.port() == inside.port && (address.ip().is_loopback() || address.ip() == inside.bind)
+            self.namesrv.as_ref().zip(address).is_some_and(|(embedded, address)| {
+                address.port() == embedded.port && (address.ip().is_loopback() || address.ip() == embedded.bind)
             })
         };
-        self.container.namesrv_addrs.iter().all(own)
+        self.container.namesrv_addrs.iter().all(is_embedded)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::config::values::Values;
 
 /// Bytes of one consume queue entry; file sizes are rounded up to a multiple of it, as Java does.
-const CONSUME_QUEUE_ENTRY: u64 = 20;
+const CONSUME_QUEUE_ENTRY_BYTES: u64 = 20;
 
 /// Where and how one broker stores its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl StoreOptions {
 
     /// `<root>/give-way`: made by an operator when another copy of this log is the one that counts.
     #[must_use]
-    pub fn give_way(&self) -> PathBuf {
+    pub fn resync_marker(&self) -> PathBuf {
         self.root.join("give-way")
     }
 
@@ -123,7 +123,7 @@ impl StoreOptions {
             commit_log_file_bytes: values.number("mappedFileSizeCommitLog"),
             consume_queue_file_bytes: values
                 .number::<u64>("mappedFileSizeConsumeQueue")
-                .next_multiple_of(CONSUME_QUEUE_ENTRY),
+                .next_multiple_of(CONSUME_QUEUE_ENTRY_BYTES),
             max_message_bytes: values.number("maxMessageSize"),
             check_crc_on_recover: values.bool("checkCRCOnRecover"),
             flush: Flush::from_values(values),

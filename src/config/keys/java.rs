@@ -39,7 +39,7 @@ pub(super) const REFUSED: &[Refused] = &[
 ];
 
 /// Keys found in many published `.conf` files that no RocketMQ 5 reads.
-pub(super) const FOLKLORE: &[(&str, &str)] = &[
+pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
     (
         "storePathConsumeQueue",
         "Java ignores this key: consume queues are always in consumequeue under storePathRootDir",
@@ -56,7 +56,7 @@ pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
     let lists: &[&'static str] = match section {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Http => &[],
-        Section::Proxy => &[super::proxy::JAVA, AUTH_CONFIG],
+        Section::Proxy => &[super::proxy::KNOWN_TO_JAVA, AUTH_CONFIG],
         Section::Controller => &[super::controller::KNOWN_TO_JAVA, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Namesrv => &[NAMESRV_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Broker => &[

@@ -95,9 +95,9 @@ impl Section {
 
     /// Names people copy from each other and no RocketMQ 5 reads, each with what to say about it.
     #[must_use]
-    pub fn folklore(self) -> &'static [(&'static str, &'static str)] {
+    pub fn obsolete_keys(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Section::Broker => java::FOLKLORE,
+            Section::Broker => java::OBSOLETE_KEYS,
             _ => &[],
         }
     }
@@ -107,7 +107,7 @@ impl Section {
     pub fn knows(self, name: &str) -> bool {
         self.key(name).is_some()
             || self.refused().iter().any(|refused| refused.name == name)
-            || self.folklore().iter().any(|(known, _)| *known == name)
+            || self.obsolete_keys().iter().any(|(known, _)| *known == name)
             || self.known_to_java().any(|known| known == name)
     }
 
@@ -118,13 +118,13 @@ impl Section {
     }
 
     /// What a text means as the value of one of its keys; none when the key or the value is none.
-    pub(crate) fn read(self, name: &str, text: &str) -> Option<super::Value> {
+    pub(crate) fn parse_value(self, name: &str, text: &str) -> Option<super::Value> {
         self.key(name)?.kind.read(&super::raw::RawValue::Text(text.to_owned()))
     }
 
     /// The table that implements `name` when this one does not.
     #[must_use]
-    pub fn elsewhere(self, name: &str) -> Option<&'static str> {
+    pub fn other_section_with(self, name: &str) -> Option<&'static str> {
         let mut others = Section::ALL.into_iter().filter(|other| *other != self);
         others.find(|other| other.key(name).is_some()).map(Section::title)
     }
@@ -192,8 +192,8 @@ impl Key {
     }
 
     /// The default follows from something else, as `words` say.
-    const fn computed(name: &'static str, kind: Kind, words: &'static str, doc: &'static str) -> Key {
-        Key { default: Default::Computed(words), ..Key::new(name, kind, "", doc) }
+    const fn computed(name: &'static str, kind: Kind, description: &'static str, doc: &'static str) -> Key {
+        Key { default: Default::Computed(description), ..Key::new(name, kind, "", doc) }
     }
 
     const fn required(name: &'static str, kind: Kind, doc: &'static str) -> Key {
@@ -201,8 +201,8 @@ impl Key {
     }
 
     /// Known to Java and without effect here; any value of its kind is taken.
-    const fn idle(name: &'static str, kind: Kind, default: &'static str, why: &'static str) -> Key {
-        Key { idle: Some(why), ..Key::new(name, kind, default, why) }
+    const fn idle(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Key {
+        Key { idle: Some(reason), ..Key::new(name, kind, default, reason) }
     }
 
     const fn clamped(self) -> Key {

@@ -214,16 +214,16 @@ pub(super) const KEYS: &[Key] = &[
     ),
 ];
 
-const OPEN: &str = "access control is not supported, the Proxy would be open to everybody";
+const NO_ACCESS_CONTROL: &str = "access control is not supported, the Proxy would be open to everybody";
 
 pub(super) const REFUSED: &[Refused] = &[
-    Refused { name: "authenticationEnabled", allowed: "false", why: OPEN },
-    Refused { name: "authorizationEnabled", allowed: "false", why: OPEN },
-    Refused { name: "enableACL", allowed: "false", why: OPEN },
+    Refused { name: "authenticationEnabled", allowed: "false", why: NO_ACCESS_CONTROL },
+    Refused { name: "authorizationEnabled", allowed: "false", why: NO_ACCESS_CONTROL },
+    Refused { name: "enableACL", allowed: "false", why: NO_ACCESS_CONTROL },
 ];
 
 /// The fields of Java 5.5.0's `ProxyConfig`.
-pub(super) const JAVA: &str = "
+pub(super) const KNOWN_TO_JAVA: &str = "
     aclCacheExpiredSeconds aclCacheMaxNum aclCacheRefreshSeconds brokerConfigPath channelExpiredInSeconds
     channelExpiredTimeout consumerProcessorThreadPoolNums consumerProcessorThreadPoolQueueCapacity
     contextExpiredInSeconds defaultInvisibleTimeMills detectInterval detectTimeout enableAclRpcHookForClusterMode

@@ -2,23 +2,23 @@
 
 use std::path::Path;
 
-use super::{lines, load, machine};
+use super::{diagnostic_lines, load, fake_host};
 use crate::config::{BUILT_IN, Config, summary};
 
 const BROKER: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
 /// What the user sees of a file named by itself: errors or warnings, or else the summary.
 fn check(content: &[u8], expected: &[&str]) {
-    let outside = machine(&[("broker-b.conf", BROKER), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
-    let loaded = Config::load(Path::new("x.conf"), content, &outside);
-    let found = match &loaded {
+    let host_env = fake_host(&[("broker-b.conf", BROKER), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
+    let loaded = Config::load(Path::new("x.conf"), content, &host_env);
+    let actual = match &loaded {
         Ok((config, warnings)) if warnings.0.is_empty() => summary(config).lines().map(str::to_owned).collect(),
-        _ => lines(loaded),
+        _ => diagnostic_lines(loaded),
     };
-    assert_eq!(found, expected, "{}", String::from_utf8_lossy(content));
+    assert_eq!(actual, expected, "{}", String::from_utf8_lossy(content));
 }
 
-const SEEN: [&str; 4] = [
+const EXPECTED_SUMMARY: [&str; 4] = [
     "registers   nowhere",
     "",
     "BROKER      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
@@ -26,11 +26,11 @@ const SEEN: [&str; 4] = [
 ];
 
 #[test]
-fn a_file_is_what_its_keys_say() {
-    check(BROKER.as_bytes(), &SEEN);
+fn the_file_kind_is_detected_from_its_keys() {
+    check(BROKER.as_bytes(), &EXPECTED_SUMMARY);
     // Java's port of a broker in no container.
-    let alone = SEEN[3].replace("20911  20909  20912", "10911  10909  10912");
-    check(BROKER.replace("listenPort=20911\n", "").as_bytes(), &[SEEN[0], SEEN[1], SEEN[2], &alone]);
+    let standalone_row = EXPECTED_SUMMARY[3].replace("20911  20909  20912", "10911  10909  10912");
+    check(BROKER.replace("listenPort=20911\n", "").as_bytes(), &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], EXPECTED_SUMMARY[2], &standalone_row]);
     check(
         b"listenPort=9000\nkvConfigPath=/data/kv.json\n",
         &["namesrv     0.0.0.0:9000", "registers   at 127.0.0.1:9000"],
@@ -40,9 +40,9 @@ fn a_file_is_what_its_keys_say() {
         &[
             "container   0.0.0.0:10811 and 10809",
             "registers   at 10.0.0.1:9876 and 10.0.0.2:9876",
-            SEEN[1],
-            SEEN[2],
-            SEEN[3],
+            EXPECTED_SUMMARY[1],
+            EXPECTED_SUMMARY[2],
+            EXPECTED_SUMMARY[3],
         ],
     );
     let (container, broker) =
@@ -63,7 +63,7 @@ fn a_file_is_what_its_keys_say() {
 }
 
 #[test]
-fn a_file_is_the_same_however_it_was_saved() {
+fn encoding_and_line_endings_do_not_matter() {
     let utf16: Vec<u8> = format!("\u{feff}{BROKER}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [
         format!("\u{feff}{BROKER}").into_bytes(),
@@ -71,14 +71,14 @@ fn a_file_is_the_same_however_it_was_saved() {
         BROKER.replace('\n', "\r").into_bytes(),
         BROKER.replace('\n', "\r\n").into_bytes(),
     ] {
-        check(&content, &SEEN);
+        check(&content, &EXPECTED_SUMMARY);
     }
     let toml = "\u{feff}[namesrv]\r\nlistenPort = 9000\r\n";
-    assert_eq!(lines(load(toml, &machine(&[], &[]))), [] as [&str; 0]);
+    assert_eq!(diagnostic_lines(load(toml, &fake_host(&[], &[]))), [] as [&str; 0]);
 }
 
 #[test]
-fn what_java_takes_is_taken_with_a_word_about_it() {
+fn input_that_java_tolerates_is_accepted_with_a_warning() {
     let with = |keys: &str| format!("{BROKER}{keys}\n");
     check(
         with("storePathRootdir=/data").as_bytes(),
@@ -109,20 +109,20 @@ fn what_java_takes_is_taken_with_a_word_about_it() {
 }
 
 #[test]
-fn a_host_name_is_told_as_it_is() {
+fn a_host_name_is_advertised_unresolved() {
     let text = BROKER.replace("10.0.0.1", "mq.example");
-    let seen = SEEN[3].replace("10.0.0.1:20911", "mq.example:20911");
-    let head = SEEN[2].replace("ADDRESS         ", "ADDRESS           ");
-    check(text.as_bytes(), &[SEEN[0], SEEN[1], &head, &seen]);
+    let row = EXPECTED_SUMMARY[3].replace("10.0.0.1:20911", "mq.example:20911");
+    let header = EXPECTED_SUMMARY[2].replace("ADDRESS         ", "ADDRESS           ");
+    check(text.as_bytes(), &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], &header, &row]);
 }
 
 #[test]
-fn brokers_that_nobody_finds_are_a_warning() {
+fn brokers_without_a_name_server_cause_a_warning() {
     let check = |vars: &[(&str, &str)], expected: &[&str]| {
-        let loaded = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &machine(&[], vars));
+        let loaded = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &fake_host(&[], vars));
         let (config, mut warnings) = loaded.expect("right");
         config.warn_unregistered(&mut warnings);
-        assert_eq!(lines(Ok((config, warnings))), expected);
+        assert_eq!(diagnostic_lines(Ok((config, warnings))), expected);
     };
     let warning = "warning: x.conf:1: namesrvAddr: nobody names a NameServer, nor does NAMESRV_ADDR of the environment: clients do not \
                    find the brokers";
@@ -131,23 +131,23 @@ fn brokers_that_nobody_finds_are_a_warning() {
 }
 
 #[test]
-fn brokers_name_the_name_servers_when_nobody_else_does() {
+fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
     let with = |text: &str, files: [&str; 2], vars: &[(&str, &str)]| {
         let files = [("b.conf", files[0]), ("c.conf", files[1])];
-        let loaded = load(text, &machine(&files, vars));
+        let loaded = load(text, &fake_host(&files, vars));
         loaded.map(|(config, warnings)| (config.container.namesrv_addrs.join(" "), warnings.0.len()))
     };
     let both = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude = \"c.conf\"\n";
     let b = "brokerName=b\nnamesrvAddr=n:1;m:1\n";
     let c = "brokerName=c\nlistenPort=7000\n";
-    let named = |addrs: &str, warnings| Ok((addrs.to_owned(), warnings));
+    let expect_ok = |addrs: &str, warnings| Ok((addrs.to_owned(), warnings));
     assert_eq!(
         with(both, [b, c], &[("NAMESRV_ADDR", "e:1")]),
-        named("n:1 m:1", 0),
+        expect_ok("n:1 m:1", 0),
         "a file is nearer than the environment"
     );
-    assert_eq!(with(&format!("[namesrv]\n{both}"), [b, c], &[]), named("127.0.0.1:9876", 1));
-    assert_eq!(with(&format!("[container]\nnamesrvAddr = \"x:1\"\n{both}"), [b, c], &[]), named("x:1", 1));
+    assert_eq!(with(&format!("[namesrv]\n{both}"), [b, c], &[]), expect_ok("127.0.0.1:9876", 1));
+    assert_eq!(with(&format!("[container]\nnamesrvAddr = \"x:1\"\n{both}"), [b, c], &[]), expect_ok("x:1", 1));
     let other = with(both, [b, &format!("{c}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
     let expected = "c.conf:3: namesrvAddr of c-0 is another one than that of b-0: the brokers of one process register at the same \
                     NameServers, name them in [container]";
@@ -155,17 +155,17 @@ fn brokers_name_the_name_servers_when_nobody_else_does() {
 }
 
 #[test]
-fn a_stock_file_has_javas_folder_and_address_under_the_built_in_configuration() {
+fn a_stock_file_keeps_java_defaults_under_the_built_in_configuration() {
     let text = format!("{BUILT_IN}\n[[broker]]\ninclude = \"stock.conf\"\n");
-    let outside = machine(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
-    let (config, _) = load(&text, &outside).expect("right");
+    let host_env = fake_host(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
+    let (config, _) = load(&text, &host_env).expect("right");
     let stock = config.brokers.last().expect("five and one");
     assert_eq!(
         (stock.store.root.to_str(), stock.client_endpoint().as_str()),
         (Some("/home/mq/store"), "10.0.0.7:30911")
     );
     // So it is when it is added to a running container, which says that nobody elsewhere reaches it.
-    let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &outside).expect("right");
+    let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &host_env).expect("right");
     assert_eq!((&added.store.root, added.addresses), (&stock.store.root, stock.addresses));
     assert_eq!(warnings.0.iter().map(|warning| warning.key.as_str()).collect::<Vec<_>>(), ["brokerIP1"]);
 }

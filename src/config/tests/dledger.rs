@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{lines, load, machine};
+use super::{diagnostic_lines, load, fake_host};
 use crate::config::{Broker, Config, Dledger, Peer, Ports, Role, summary};
 
 /// The file that comes with Java, with what a real one has besides.
@@ -21,7 +21,7 @@ dLegerSelfId=n0
 ";
 
 /// Two members of one process.
-const PAIR: &str = "\
+const TWO_MEMBERS: &str = "\
 [defaults]
 brokerName = \"g\"
 enableDLegerCommitLog = true
@@ -36,16 +36,16 @@ listenPort = 20911
 ";
 
 fn config(text: &str) -> Config {
-    match load(text, &machine(&[("n0.conf", STOCK)], &[])) {
+    match load(text, &fake_host(&[("n0.conf", STOCK)], &[])) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
 }
 
 /// What the user sees of the one broker that has these lines besides a name.
-fn check(lines_of_broker: &str, expected: &[&str]) {
-    let text = format!("[[broker]]\nbrokerName = \"g\"\nenableDLegerCommitLog = true\n{lines_of_broker}");
-    assert_eq!(lines(load(&text, &machine(&[], &[]))), expected, "{text}");
+fn check(broker_keys: &str, expected: &[&str]) {
+    let text = format!("[[broker]]\nbrokerName = \"g\"\nenableDLegerCommitLog = true\n{broker_keys}");
+    assert_eq!(diagnostic_lines(load(&text, &fake_host(&[], &[]))), expected, "{text}");
 }
 
 fn peer(member: u32, address: &str) -> Peer {
@@ -53,7 +53,7 @@ fn peer(member: u32, address: &str) -> Peer {
 }
 
 #[test]
-fn a_stock_java_file_is_a_member() {
+fn a_stock_java_dledger_file_is_loaded() {
     let broker: Broker = config("[[broker]]\ninclude = \"n0.conf\"").brokers.remove(0);
     assert_eq!(broker.identity.to_string(), "RaftCluster_RaftNode00_0");
     assert_eq!(broker.role, Role::Dledger);
@@ -73,8 +73,8 @@ fn a_stock_java_file_is_a_member() {
 }
 
 #[test]
-fn members_of_one_process_have_directories_and_ids_of_their_own() {
-    let config = config(PAIR);
+fn members_of_one_process_get_distinct_directories_and_ids() {
+    let config = config(TWO_MEMBERS);
     let expected = "\
 container   0.0.0.0:10811 and 10809
 registers   nowhere
@@ -85,7 +85,7 @@ g-1     DefaultCluster  DLEDGER  10.0.0.7:20911  20909  2   async  d/g-1
 ";
     assert_eq!(summary(&config), expected);
     let member = config.brokers[1].dledger.as_ref().expect("a member");
-    assert_eq!((member.own(), member.peer(7)), (Some(&peer(1, "h:2")), None));
+    assert_eq!((member.local_peer(), member.peer(7)), (Some(&peer(1, "h:2")), None));
 }
 
 #[test]
@@ -119,7 +119,7 @@ learners = [\"n3\"]
 }
 
 #[test]
-fn a_member_must_be_one_of_the_group() {
+fn peers_and_member_ids_are_validated() {
     check("dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"", &[]);
     check("", &["container.toml:1: dLegerPeers has 0 members: a DLedger group has 1 to 15"]);
     check(
@@ -134,11 +134,11 @@ fn a_member_must_be_one_of_the_group() {
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = 0",
         &["container.toml:5: dLegerSelfId = 0: expected id such as n0"],
     );
-    for wrong in ["n0-h", "n0-h:0", "n0-:1", "0-h:1", "n-h:1", "nx-h:1", "n0:1", "n4294967296-h:1"] {
-        let what = format!(
-            "container.toml:4: dLegerPeers = {wrong:?}: expected list of n0-host:port, or one text separated by ;"
+    for invalid in ["n0-h", "n0-h:0", "n0-:1", "0-h:1", "n-h:1", "nx-h:1", "n0:1", "n4294967296-h:1"] {
+        let message = format!(
+            "container.toml:4: dLegerPeers = {invalid:?}: expected list of n0-host:port, or one text separated by ;"
         );
-        check(&format!("dLegerPeers = {wrong:?}\ndLegerSelfId = \"n0\""), &[&what]);
+        check(&format!("dLegerPeers = {invalid:?}\ndLegerSelfId = \"n0\""), &[&message]);
     }
     check(
         "dLegerPeers = \"n0-h:1;n0-h:2;b0-h:1\"\ndLegerSelfId = \"n0\"",
@@ -162,7 +162,7 @@ fn a_member_must_be_one_of_the_group() {
 }
 
 #[test]
-fn what_the_group_decides_is_not_configured() {
+fn role_keys_are_ignored_and_conflicting_settings_rejected() {
     check(
         "dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nbrokerRole = \"SLAVE\"\nbrokerId = 3\nhaListenPort = 9\ndLegerGroup = \"x\"",
         &[
@@ -182,34 +182,34 @@ fn what_the_group_decides_is_not_configured() {
             "container.toml:1: raft.election_timeout_millis begins below two heartbeats of 600 ms: one lost letter would end a leader",
         ],
     );
-    for wrong in ["[2000, 1000]", "1000", "[1, 2]", "\"1000\""] {
-        let what = format!(
-            "container.toml:6: raft.election_timeout_millis = {wrong}: expected two times in ms, the shorter first, 50ms to \
+    for invalid in ["[2000, 1000]", "1000", "[1, 2]", "\"1000\""] {
+        let message = format!(
+            "container.toml:6: raft.election_timeout_millis = {invalid}: expected two times in ms, the shorter first, 50ms to \
              600000ms, as a list or one text separated by ;"
         );
-        let what = what.replace("[2000, 1000]", "[\"2000\", \"1000\"]").replace("[1, 2]", "[\"1\", \"2\"]");
+        let message = message.replace("[2000, 1000]", "[\"2000\", \"1000\"]").replace("[1, 2]", "[\"1\", \"2\"]");
         check(
-            &format!("dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nraft.election_timeout_millis = {wrong}"),
-            &[&what],
+            &format!("dLegerPeers = \"n0-h:1\"\ndLegerSelfId = \"n0\"\nraft.election_timeout_millis = {invalid}"),
+            &[&message],
         );
     }
 }
 
 #[test]
-fn one_group_has_one_name_and_one_name_one_group() {
-    let outside = machine(&[], &[]);
-    let check = |text: &str, expected: &[&str]| assert_eq!(lines(load(text, &outside)), expected, "{text}");
-    check(PAIR, &[]);
+fn broker_names_and_dledger_groups_map_one_to_one() {
+    let host_env = fake_host(&[], &[]);
+    let check = |text: &str, expected: &[&str]| assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
+    check(TWO_MEMBERS, &[]);
     check(
-        &PAIR.replace("dLegerSelfId = \"n1\"", "dLegerSelfId = \"n1\"\nbrokerName = \"x\"\ndLegerGroup = \"g\""),
+        &TWO_MEMBERS.replace("dLegerSelfId = \"n1\"", "dLegerSelfId = \"n1\"\nbrokerName = \"x\"\ndLegerGroup = \"g\""),
         &["container.toml:12: dLegerGroup = g is that of brokerName = g too"],
     );
     check(
-        &PAIR.replace("dLegerSelfId = \"n1\"", "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableDLegerCommitLog = false"),
+        &TWO_MEMBERS.replace("dLegerSelfId = \"n1\"", "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableDLegerCommitLog = false"),
         &["container.toml:2: brokerName = g is in no DLedger group here and in DLedger group g too"],
     );
     check(
-        &PAIR.replace("n1-h:2", "n1-h:10911"),
+        &TWO_MEMBERS.replace("n1-h:2", "n1-h:10911"),
         &[
             "container.toml:4: port 10911 is the port in dLegerPeers of g-1 and already listenPort of g-0 at container.toml:8",
         ],
@@ -217,19 +217,19 @@ fn one_group_has_one_name_and_one_name_one_group() {
 }
 
 #[test]
-fn a_member_is_added_beside_others() {
+fn an_added_member_is_checked_for_port_collisions() {
     let text = "[[broker]]\nbrokerName = \"a\"\nlistenPort = 40910";
-    let outside = machine(&[("n0.conf", STOCK)], &[]);
+    let host_env = fake_host(&[("n0.conf", STOCK)], &[]);
     let config = config(text);
-    let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &outside).expect("right");
+    let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &host_env).expect("right");
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a clash");
     let expected = "n0.conf:8: port 40911 is the port in dLegerPeers of RaftNode00-0 and already haListenPort of a-0 at container.toml:3";
     assert_eq!(clashes.to_string(), expected);
 }
 
 #[test]
-fn members_may_come_and_go_while_the_broker_runs() {
-    let config = config(PAIR);
+fn peers_can_be_added_and_removed_at_run_time() {
+    let config = config(TWO_MEMBERS);
     let broker = &config.brokers[0];
     let update = |text: &str| match broker.update(text) {
         Ok((new, _)) => Ok(new.dledger.expect("a member").peers.len()),

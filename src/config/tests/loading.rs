@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{lines, load, machine};
+use super::{diagnostic_lines, load, fake_host};
 use crate::config::{BUILT_IN, Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
 
 /// In the style of the files that come with Java, with what users add to them.
@@ -26,13 +26,13 @@ sendMessageThreadPoolNums=16
 
 /// Reads `text` beside `broker-b.conf` and compares what the user sees.
 fn check(text: &str, expected: &[&str]) {
-    let outside = machine(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
-    assert_eq!(lines(load(text, &outside)), expected, "{text}");
+    let host_env = fake_host(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
+    assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
 }
 
 fn config(text: &str) -> Config {
-    let outside = machine(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
-    match load(text, &outside) {
+    let host_env = fake_host(&[("broker-b.conf", STOCK)], &[("HOME", "/home/mq")]);
+    match load(text, &host_env) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
@@ -43,7 +43,7 @@ fn broker(keys: &str) -> Broker {
 }
 
 #[test]
-fn the_built_in_configuration_is_right() {
+fn the_built_in_configuration_is_valid() {
     let expected = "\
 container   127.0.0.1:10811 and 10809
 namesrv     127.0.0.1:9876
@@ -63,7 +63,7 @@ broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  d
 }
 
 #[test]
-fn a_stock_java_file_works_as_it_is() {
+fn a_stock_java_file_loads_unchanged() {
     let text = "[[broker]]\ninclude = \"broker-b.conf\"\nfileReservedTime = \"3d\"";
     check(
         text,
@@ -85,7 +85,7 @@ fn a_stock_java_file_works_as_it_is() {
 }
 
 #[test]
-fn weaker_layers_are_overruled() {
+fn later_layers_override_earlier_ones() {
     let values = |text: &str, names: [&str; 2]| {
         let effective = config(text).brokers.remove(0).effective();
         names.map(|name| effective[name].clone())
@@ -95,12 +95,12 @@ fn weaker_layers_are_overruled() {
     let defaults = "[defaults]\nfileReservedTime = 1\nregionId = \"r\"\n[[broker]]\n";
     assert_eq!(values(&format!("{defaults}brokerName = \"a\""), names), ["1", "r"]);
     assert_eq!(values(&format!("{defaults}include = \"broker-b.conf\""), names), ["48", "r"]);
-    let own = format!("{defaults}include = \"broker-b.conf\"\nfileReservedTime = 2");
-    assert_eq!(values(&own, names), ["2", "r"]);
+    let with_inline_key = format!("{defaults}include = \"broker-b.conf\"\nfileReservedTime = 2");
+    assert_eq!(values(&with_inline_key, names), ["2", "r"]);
 }
 
 #[test]
-fn names_are_filled_in() {
+fn placeholders_are_substituted() {
     let text = "\
 [defaults]
 brokerClusterName = \"c\"
@@ -121,7 +121,7 @@ listenPort = 20911
 }
 
 #[test]
-fn defaults_that_follow_from_others() {
+fn computed_defaults_derive_from_other_keys() {
     let broker = broker("brokerIP1 = \"10.1.1.1\"\nmappedFileSizeConsumeQueue = 21");
     assert_eq!(broker.addresses.ha.to_string(), "10.1.1.1");
     assert_eq!(broker.store.root, PathBuf::from("/home/mq/store"));
@@ -133,8 +133,8 @@ fn defaults_that_follow_from_others() {
 }
 
 #[test]
-fn name_servers_come_from_the_file_the_environment_or_inside() {
-    let with = |text: &str, vars: &[(&str, &str)]| match load(text, &machine(&[], vars)) {
+fn namesrv_addr_falls_back_to_the_environment_then_the_embedded_one() {
+    let with = |text: &str, vars: &[(&str, &str)]| match load(text, &fake_host(&[], vars)) {
         Ok((config, _)) => config.container.namesrv_addrs.join(" "),
         Err(errors) => errors.to_string(),
     };
@@ -156,11 +156,11 @@ fn name_servers_come_from_the_file_the_environment_or_inside() {
 fn a_java_container_file_is_a_configuration_too() {
     let text = "listenPort=10000\nnamesrvAddr=n:9876\nbrokerConfigPaths=b.conf:c.conf\nserverSelectorThreads=3\n";
     let files = [("/etc/mq/b.conf", "brokerName=b"), ("/etc/mq/c.conf", "brokerName=c\nlistenPort=7000")];
-    let outside = machine(&files, &[]);
-    let result = Config::load(Path::new("/etc/mq/container.conf"), text.as_bytes(), &outside);
+    let host_env = fake_host(&files, &[]);
+    let result = Config::load(Path::new("/etc/mq/container.conf"), text.as_bytes(), &host_env);
     let expected = ["/etc/mq/c.conf:1: /work/store is storePathRootDir of c-0 and the same as /work/store, which is \
          storePathRootDir of b-0 at /etc/mq/b.conf:1"];
-    assert_eq!(lines(result), expected, "Java starts both on one directory");
+    assert_eq!(diagnostic_lines(result), expected, "Java starts both on one directory");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn bad_values_name_what_is_expected() {
 }
 
 #[test]
-fn forms_of_the_file() {
+fn malformed_file_structure_is_reported() {
     check("", &["container.toml: nothing to run: add a [[broker]], [namesrv], [controller] or [proxy] table"]);
     check(
         "[namesrv]\n[broker]\nbrokerName = \"a\"",
@@ -234,7 +234,7 @@ fn forms_of_the_file() {
 }
 
 #[test]
-fn roles_ids_and_replicas_must_fit() {
+fn roles_ids_and_replica_counts_must_be_consistent() {
     let check = |keys: &str, expected: &[&str]| check(&format!("[[broker]]\nbrokerName = \"a\"\n{keys}"), expected);
     check("brokerRole = \"SYNC_MASTER\"", &[]);
     check("brokerId = 1", &["container.toml:3: brokerRole = ASYNC_MASTER with brokerId = 1: the id of a master is 0"]);
@@ -328,7 +328,7 @@ fn brokers_must_not_share_identity_or_directories() {
 }
 
 #[test]
-fn one_name_belongs_to_one_cluster() {
+fn a_broker_name_belongs_to_one_cluster() {
     check(
         "[defaults]\nbrokerName = \"a\"\nstorePathRootDir = \"/d/${brokerClusterName}\"\n\
          [[broker]]\nbrokerClusterName = \"x\"\n[[broker]]\nbrokerClusterName = \"y\"\nlistenPort = 7000",
@@ -337,7 +337,7 @@ fn one_name_belongs_to_one_cluster() {
 }
 
 #[test]
-fn addresses_that_nobody_can_reach() {
+fn unreachable_addresses_are_reported() {
     check(
         "[[broker]]\nbrokerName = \"a\"\nbrokerIP1 = \"0.0.0.0\"\nbrokerIP2 = \"::1\"",
         &[
@@ -366,9 +366,9 @@ fn an_unknown_key_does_not_hide_a_collision() {
 }
 
 #[test]
-fn a_file_that_is_not_utf_8() {
-    let errors = Config::load(Path::new("container.toml"), b"[http]\n# \xd6\n", &machine(&[], &[]));
-    assert_eq!(lines(errors), ["container.toml:2: not UTF-8"]);
+fn invalid_utf_8_is_an_error() {
+    let errors = Config::load(Path::new("container.toml"), b"[http]\n# \xd6\n", &fake_host(&[], &[]));
+    assert_eq!(diagnostic_lines(errors), ["container.toml:2: not UTF-8"]);
 }
 
 #[test]
@@ -383,9 +383,9 @@ fn one_key_is_warned_about_once() {
 #[test]
 fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
     let text = "[defaults]\nregionId = \"r\"\n[[broker]]\nbrokerName = \"a\"\nlistenPort = 20910\nstorePathRootDir = \"/data\"";
-    let outside = machine(&[("broker-b.conf", STOCK), ("bad.conf", "brokerId=x")], &[]);
-    let (config, _) = load(text, &outside).expect("right");
-    let (new, warnings) = config.broker_from_conf(Path::new("broker-b.conf"), &outside).expect("right");
+    let host_env = fake_host(&[("broker-b.conf", STOCK), ("bad.conf", "brokerId=x")], &[]);
+    let (config, _) = load(text, &host_env).expect("right");
+    let (new, warnings) = config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("right");
     assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 3));
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("clashes");
     assert_eq!(
@@ -397,7 +397,7 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
         ]
     );
     assert_eq!(config.check_neighbours([], &new), Ok(()));
-    let errors = |path| config.broker_from_conf(Path::new(path), &outside).map(|_| ()).map_err(|e| e.to_string());
+    let errors = |path| config.broker_from_conf(Path::new(path), &host_env).map(|_| ()).map_err(|e| e.to_string());
     assert_eq!(errors("none.conf"), Err("none.conf: no such file".into()));
     assert_eq!(
         errors("bad.conf"),
@@ -408,17 +408,17 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
 }
 
 #[test]
-fn delay_levels() {
+fn delay_levels_are_parsed_and_capped() {
     let levels = broker("messageDelayLevel = \"1s 5m  2h\"").delay_levels;
     let delay = |level| levels.delay(level).map(|delay| delay.as_secs());
-    let found: BTreeMap<i32, Option<u64>> = [-1, 0, 1, 2, 3, 4].map(|level| (level, delay(level))).into();
+    let actual: BTreeMap<i32, Option<u64>> = [-1, 0, 1, 2, 3, 4].map(|level| (level, delay(level))).into();
     let expected = [(-1, None), (0, None), (1, Some(1)), (2, Some(300)), (3, Some(7200)), (4, Some(7200))];
-    assert_eq!(found, expected.into());
+    assert_eq!(actual, expected.into());
     assert_eq!(levels.max(), 3);
 }
 
 #[test]
-fn copies_on_other_brokers() {
+fn replication_keys_are_read() {
     let java = Replication {
         master_ha_address: None,
         heartbeat: Duration::from_secs(5),

@@ -12,15 +12,15 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use super::{Config, Errors, Outside, Warnings};
+use super::{Config, Errors, HostEnv, Warnings};
 
 /// A machine with these files and environment variables.
-fn machine(files: &[(&str, &str)], vars: &[(&str, &str)]) -> Outside {
+fn fake_host(files: &[(&str, &str)], vars: &[(&str, &str)]) -> HostEnv {
     let owned = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
         pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
     };
     let (files, vars) = (owned(files), owned(vars));
-    Outside {
+    HostEnv {
         read: Box::new(move |path| {
             let text = path.to_str().and_then(|path| files.get(path));
             text.map(|text| text.clone().into_bytes())
@@ -33,12 +33,12 @@ fn machine(files: &[(&str, &str)], vars: &[(&str, &str)]) -> Outside {
     }
 }
 
-fn load(text: &str, outside: &Outside) -> Result<(Config, Warnings), Errors> {
-    Config::load(Path::new("container.toml"), text.as_bytes(), outside)
+fn load(text: &str, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
+    Config::load(Path::new("container.toml"), text.as_bytes(), host_env)
 }
 
 /// What a user sees, line by line: errors, or else warnings.
-fn lines(result: Result<(Config, Warnings), Errors>) -> Vec<String> {
+fn diagnostic_lines(result: Result<(Config, Warnings), Errors>) -> Vec<String> {
     match result {
         Ok((_, warnings)) => warnings.0.iter().map(|warning| format!("warning: {warning}")).collect(),
         Err(errors) => errors.to_string().lines().map(str::to_owned).collect(),

@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use super::{Config, Errors, Warnings, lines, load, machine};
+use super::{Config, Errors, Warnings, diagnostic_lines, load, fake_host};
 
 fn json(text: &str) -> Result<(Config, Warnings), Errors> {
-    let outside =
-        machine(&[("/mq/conf/broker.conf", "brokerName=a")], &[("NAMESRV_ADDR", "n:9876"), ("ROCKETMQ_HOME", "/mq")]);
-    Config::load(Path::new("rmq-proxy.json"), text.as_bytes(), &outside)
+    let host_env =
+        fake_host(&[("/mq/conf/broker.conf", "brokerName=a")], &[("NAMESRV_ADDR", "n:9876"), ("ROCKETMQ_HOME", "/mq")]);
+    Config::load(Path::new("rmq-proxy.json"), text.as_bytes(), &host_env)
 }
 
 #[test]
-fn the_stock_file_is_a_proxy_alone() {
+fn the_stock_file_runs_a_standalone_proxy() {
     let (config, warnings) = json("{\n  \"rocketMQClusterName\": \"DefaultCluster\"\n}\n").unwrap();
     assert!(warnings.0.is_empty() && config.brokers.is_empty() && !config.container.ports.are_open());
     assert_eq!((config.proxy.unwrap().grpc_port, config.container.namesrv_addrs), (8081, vec!["n:9876".to_owned()]));
@@ -25,29 +25,29 @@ fn local_mode_runs_the_broker_too() {
 
 #[test]
 fn the_table_wins_over_the_file_that_it_includes() {
-    let outside = machine(&[("p.json", r#"{"grpcServerPort": 1, "maxMessageSize": 2}"#)], &[]);
-    let (config, _) = load("[namesrv]\n[proxy]\ninclude = \"p.json\"\ngrpcServerPort = 3", &outside).unwrap();
+    let host_env = fake_host(&[("p.json", r#"{"grpcServerPort": 1, "maxMessageSize": 2}"#)], &[]);
+    let (config, _) = load("[namesrv]\n[proxy]\ninclude = \"p.json\"\ngrpcServerPort = 3", &host_env).unwrap();
     assert_eq!(config.proxy.map(|proxy| (proxy.grpc_port, proxy.body_bytes)), Some((3, 2)));
 }
 
 #[test]
-fn what_cannot_run_stops_the_start_with_its_line() {
-    let toml = |text| load(text, &machine(&[], &[]));
-    for (result, place, reason) in [
+fn invalid_settings_are_rejected_with_their_line() {
+    let toml = |text| load(text, &fake_host(&[], &[]));
+    for (result, location, reason) in [
         (json("{\n\"authenticationEnabled\": true}"), "rmq-proxy.json:2", "open to everybody"),
         (json("{\"authorization_enabled\": \"true\"}"), "rmq-proxy.json:1", "open to everybody"),
         (json("{\n\n\"grpcServerPort\" 1}"), "rmq-proxy.json:3", "expected `:`"),
         (toml("[proxy]"), "container.toml:1", "no NameServer"),
         (toml("[namesrv]\n[proxy]\ngrpcServerPort = 9876"), "container.toml:3", "listenPort of [namesrv]"),
     ] {
-        let said = lines(result).concat();
-        assert!(said.starts_with(place) && said.contains(reason), "{said}");
+        let output = diagnostic_lines(result).concat();
+        assert!(output.starts_with(location) && output.contains(reason), "{output}");
     }
 }
 
 #[test]
-fn a_proxy_alone_is_shown_with_whom_it_asks() {
-    let (config, _) = load("[proxy]\nnamesrvAddr = \"n:1\"", &machine(&[], &[])).unwrap();
-    let shown = crate::config::summary(&config);
-    assert!(shown.ends_with("routes      from n:1\n"), "{shown}");
+fn a_standalone_proxy_summary_lists_its_name_servers() {
+    let (config, _) = load("[proxy]\nnamesrvAddr = \"n:1\"", &fake_host(&[], &[])).unwrap();
+    let summary = crate::config::summary(&config);
+    assert!(summary.ends_with("routes      from n:1\n"), "{summary}");
 }

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::{load, machine};
+use super::{load, fake_host};
 use crate::config::keys::{Default, Key, Kind, Section};
 use crate::config::raw::{RawValue, read_toml};
 use crate::config::resolve::default_value;
 use crate::config::{BUILT_IN, Errors, document, ignored_keys};
 
 #[test]
-fn the_pages_are_written_from_the_table() {
-    let check = |page: &str, fresh: &str, command: &str| {
-        let differs = page.lines().zip(fresh.lines()).find(|(page, fresh)| page != fresh);
+fn the_reference_docs_match_the_key_table() {
+    let check = |committed: &str, generated: &str, command: &str| {
+        let differs = committed.lines().zip(generated.lines()).find(|(committed, generated)| committed != generated);
         assert_eq!(differs, None, "run: cargo run -- check {command}");
-        assert_eq!(page.len(), fresh.len(), "run: cargo run -- check {command}");
+        assert_eq!(committed.len(), generated.len(), "run: cargo run -- check {command}");
     };
     check(
         include_str!("../../../docs/reference/configuration.md"),
@@ -29,7 +29,7 @@ fn the_pages_are_written_from_the_table() {
 }
 
 #[test]
-fn every_key_stands_once_with_a_default_of_its_kind() {
+fn every_key_is_unique_and_has_a_valid_default() {
     for section in Section::ALL {
         let mut names = BTreeSet::new();
         for key in section.keys() {
@@ -44,7 +44,7 @@ fn every_key_stands_once_with_a_default_of_its_kind() {
             assert!(!names.contains(name), "{name} is implemented in {}", section.title());
         }
         for name in section.known_to_java() {
-            assert!(section.folklore().iter().all(|(key, _)| *key != name), "Java does read {name}");
+            assert!(section.obsolete_keys().iter().all(|(key, _)| *key != name), "Java does read {name}");
         }
     }
 }
@@ -55,14 +55,14 @@ fn every_key_is_readable_at_its_bounds() {
     for section in Section::ALL {
         for key in section.keys().filter(|key| key.name != "include") {
             for value in samples(key) {
-                let head = match section {
+                let header = match section {
                     Section::Broker => "[[broker]]\nbrokerName = \"sample\"".to_owned(),
                     other => format!("[namesrv]\n{}", if other == Section::Namesrv { "" } else { other.title() }),
                 };
-                let head = if key.name == "brokerName" { "[[broker]]".to_owned() } else { head };
-                let text = format!("{head}\n{} = {value}\n", key.name);
-                if let Err(errors) = load(&text, &machine(&[("x.conf", "brokerName=x")], &[])) {
-                    assert_only_rules(&errors, key);
+                let header = if key.name == "brokerName" { "[[broker]]".to_owned() } else { header };
+                let text = format!("{header}\n{} = {value}\n", key.name);
+                if let Err(errors) = load(&text, &fake_host(&[("x.conf", "brokerName=x")], &[])) {
+                    assert_only_cross_key_errors(&errors, key);
                 }
             }
         }
@@ -70,7 +70,7 @@ fn every_key_is_readable_at_its_bounds() {
 }
 
 /// The value itself is taken; rules between keys may still object to it.
-fn assert_only_rules(errors: &Errors, key: &Key) {
+fn assert_only_cross_key_errors(errors: &Errors, key: &Key) {
     let text = errors.to_string();
     assert!(!text.contains("expected") && !text.contains("unknown"), "{}: {text}", key.name);
 }
@@ -101,7 +101,7 @@ fn samples(key: &Key) -> Vec<String> {
 
 #[test]
 fn commented_lines_of_container_toml_show_defaults() {
-    let mut shown = 0;
+    let mut checked_lines = 0;
     let mut section = None;
     let mut prefix = "";
     for line in BUILT_IN.lines() {
@@ -132,9 +132,9 @@ fn commented_lines_of_container_toml_show_defaults() {
         };
         let value = key.kind.read(&toml_value(value));
         assert_eq!(value, Some(default_value(key, default)), "{name}");
-        shown += 1;
+        checked_lines += 1;
     }
-    assert!(shown > 10, "the lines were not recognized");
+    assert!(checked_lines > 10, "the lines were not recognized");
 }
 
 fn toml_value(value: &str) -> RawValue {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{load, machine};
+use super::{load, fake_host};
 use crate::config::{Broker, Change, Config, rewrite};
 
 const CONF: &str = "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=48\n";
@@ -19,7 +19,7 @@ deleteWhen = \"05\"
 include = \"b.conf\"
 regionId = \"own\"
 ";
-    match load(text, &machine(&[("b.conf", CONF)], &[])) {
+    match load(text, &fake_host(&[("b.conf", CONF)], &[])) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
@@ -31,7 +31,7 @@ fn check(broker: &Broker, text: &str, expected: Result<&[&str], &str>) {
         let file = change.file.as_ref().map_or("until the end".into(), |file| file.display().to_string());
         format!("{} {} -> {} ({file})", change.key, change.from, change.to)
     };
-    let found = match broker.update(text) {
+    let actual = match broker.update(text) {
         Ok((updated, changes)) => {
             for change in &changes {
                 assert_eq!(updated.effective()[change.key], change.to);
@@ -41,11 +41,11 @@ fn check(broker: &Broker, text: &str, expected: Result<&[&str], &str>) {
         Err(errors) => Err(errors.to_string()),
     };
     let expected = expected.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect()).map_err(str::to_owned);
-    assert_eq!(found, expected, "{text}");
+    assert_eq!(actual, expected, "{text}");
 }
 
 #[test]
-fn live_keys_change_and_others_are_refused() {
+fn reloadable_keys_change_and_others_are_refused() {
     let config = config();
     let a = &config.brokers[0];
     check(a, "", Ok(&[]));
@@ -80,7 +80,7 @@ fn the_black_list_refuses_the_whole_request() {
 }
 
 #[test]
-fn what_the_conf_may_say_is_written_back() {
+fn changes_are_written_back_unless_the_toml_sets_the_key() {
     let config = config();
     let b = &config.brokers[1];
     let request = "fileReservedTime=24\nregionId=new\nmaxMessageSize=4096\ntraceOn=false";
@@ -100,7 +100,7 @@ fn what_the_conf_may_say_is_written_back() {
 }
 
 #[test]
-fn the_container_takes_new_name_servers() {
+fn the_container_accepts_a_new_namesrv_addr() {
     let container = config().container;
     let (updated, changes) = container.update("namesrvAddr=x:1;y:2").expect("accepted");
     assert_eq!(updated.namesrv_addrs, ["x:1", "y:2"]);

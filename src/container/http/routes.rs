@@ -8,19 +8,19 @@ use crate::broker::RaftStatus;
 use crate::config::Role;
 use crate::env::Env;
 use crate::observe::exposition::Format;
-use crate::observe::http::{self, Making, Page, Question, Text};
+use crate::observe::http::{self, ResponseFuture, HttpResponse, HttpRequest, Content};
 
-use super::scrape::Scrape;
+use super::scrape::Scraper;
 use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::supervisor::Supervisor;
-use crate::container::supervisor::status::{BrokerStatus, State, role_word};
+use crate::container::supervisor::status::{BrokerStatus, State, raft_role_name};
 
 /// What the pages are made from.
-pub(crate) struct Pages {
+pub(crate) struct ContainerRoutes {
     supervisor: Supervisor,
     registrar: Registrar,
     env: Env,
-    scrape: Scrape,
+    scrape: Scraper,
 }
 
 const INDEX: &str = "\
@@ -30,42 +30,42 @@ const INDEX: &str = "\
 /brokers  the brokers as JSON
 ";
 
-impl Pages {
-    pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scrape) -> Pages {
-        Pages { supervisor, registrar, env: env.clone(), scrape }
+impl ContainerRoutes {
+    pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scraper) -> ContainerRoutes {
+        ContainerRoutes { supervisor, registrar, env: env.clone(), scrape }
     }
 
     /// A line for each broker, then one for each NameServer. Whether those answer does not decide readiness: a broker serves
     /// its clients without them. `wanted` are the brokers of this name, or the one of this identity.
-    fn ready(&self, wanted: Option<&str>) -> Page {
+    fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
         let mut brokers = self.supervisor.brokers();
-        if let Some(wanted) = wanted {
-            brokers.retain(|broker| broker.identity.name == wanted || broker.identity.to_string() == wanted);
+        if let Some(broker_filter) = broker_filter {
+            brokers.retain(|broker| broker.identity.name == broker_filter || broker.identity.to_string() == broker_filter);
             if brokers.is_empty() {
-                let body = format!("no broker {wanted} here; /readyz lists all\n");
-                return Page { status: 404, content_type: Page::TEXT, body: body.into() };
+                let body = format!("no broker {broker_filter} here; /readyz lists all\n");
+                return HttpResponse { status: 404, content_type: HttpResponse::TEXT, body: body.into() };
             }
         }
         let now = self.env.clock.monotonic();
-        let mut all_serve = brokers.iter().all(|broker| broker.is_ready(now));
+        let mut all_ready = brokers.iter().all(|broker| broker.is_ready(now));
         let mut body = String::new();
         for broker in &brokers {
             let detail = broker.detail(now);
             let separator = if detail.is_empty() { "" } else { ": " };
-            write_line(&mut body, &format!("{} {}{separator}{detail}", broker.title(), broker.state.word()));
+            write_line(&mut body, &format!("{} {}{separator}{detail}", broker.display_name(), broker.state.name()));
         }
         if let Some(controller) = &self.scrape.controller {
             let (is_ready, line) = controller.readiness();
-            all_serve &= is_ready || wanted.is_some();
+            all_ready &= is_ready || broker_filter.is_some();
             write_line(&mut body, &line);
         }
         for server in self.registrar.status() {
-            write_line(&mut body, &format!("NameServer {} {}", server.address, name_server(&server)));
+            write_line(&mut body, &format!("NameServer {} {}", server.address, name_server_state(&server)));
         }
-        Page { status: if all_serve { 200 } else { 503 }, content_type: Page::TEXT, body: body.into() }
+        HttpResponse { status: if all_ready { 200 } else { 503 }, content_type: HttpResponse::TEXT, body: body.into() }
     }
 
-    fn brokers(&self) -> Page {
+    fn brokers(&self) -> HttpResponse {
         let now = self.env.clock.monotonic();
         let servers = self.registrar.status();
         let brokers: Vec<Value> = self
@@ -81,27 +81,27 @@ impl Pages {
                 broker_json(broker, &broker.detail(now), &registered)
             })
             .collect();
-        let mut page = json!({ "brokers": brokers });
+        let mut document = json!({ "brokers": brokers });
         if let Some(controller) = &self.scrape.controller {
-            page["controller"] = controller.json();
+            document["controller"] = controller.json();
         }
-        Page { status: 200, content_type: Page::JSON, body: format!("{page:#}\n").into() }
+        HttpResponse { status: 200, content_type: HttpResponse::JSON, body: format!("{document:#}\n").into() }
     }
 }
 
-impl http::Pages for Pages {
-    fn page<'a>(&'a self, question: Question<'a>) -> Making<'a> {
+impl http::Routes for ContainerRoutes {
+    fn handle<'a>(&'a self, request: HttpRequest<'a>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let text = |body: &str| Page { status: 200, content_type: Page::TEXT, body: body.to_owned().into() };
-            match question.path {
+            let text = |body: &str| HttpResponse { status: 200, content_type: HttpResponse::TEXT, body: body.to_owned().into() };
+            match request.path {
                 "/" => Some(text(INDEX)),
                 "/livez" => Some(text("alive\n")),
-                "/readyz" => Some(self.ready(http::value_in(question.query, "broker").as_deref())),
+                "/readyz" => Some(self.readyz(http::query_parameter(request.query, "broker").as_deref())),
                 "/brokers" => Some(self.brokers()),
                 "/metrics" => {
-                    let (format, content_type) = format(question.accept);
-                    let body = Text::Pieces(Box::new(self.scrape.page(format).await));
-                    Some(Page { status: 200, content_type, body })
+                    let (format, content_type) = negotiate_format(request.accept);
+                    let body = Content::Chunks(Box::new(self.scrape.render(format).await));
+                    Some(HttpResponse { status: 200, content_type, body })
                 }
                 _ => None,
             }
@@ -110,12 +110,12 @@ impl http::Pages for Pages {
 }
 
 /// OpenMetrics for who asks for it at least as much as for plain text.
-fn format(accept: &str) -> (Format, &'static str) {
-    let wanted = http::quality(accept, "application/openmetrics-text");
-    if wanted > 0.0 && wanted >= http::quality(accept, "text/plain") {
-        (Format::OpenMetrics, Page::OPEN_METRICS)
+fn negotiate_format(accept: &str) -> (Format, &'static str) {
+    let quality = http::quality(accept, "application/openmetrics-text");
+    if quality > 0.0 && quality >= http::quality(accept, "text/plain") {
+        (Format::OpenMetrics, HttpResponse::OPEN_METRICS)
     } else {
-        (Format::Text, Page::METRICS)
+        (Format::Text, HttpResponse::METRICS)
     }
 }
 
@@ -127,7 +127,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Valu
         "role": broker.configured_role(),
         "address": broker.endpoint,
         "store": broker.store.display().to_string(),
-        "state": broker.state.word(),
+        "state": broker.state.name(),
         "detail": detail,
         "restarts": broker.restarts,
         "registered_at": registered,
@@ -152,12 +152,12 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Valu
             "leader": replica.controller.as_deref(),
         });
     }
-    if let Some(copying) = broker.copying() {
+    if let Some(replication) = broker.replication_progress() {
         json["copy"] = json!({
-            "of": broker.original(),
-            "end": copying.end.0,
-            "bytes_behind": copying.behind(),
-            "caught_up": copying.has_caught_up,
+            "of": broker.replication_source(),
+            "end": replication.end.0,
+            "bytes_behind": replication.lag_bytes(),
+            "caught_up": replication.has_caught_up,
         });
     }
     if let State::Serving(serving) = &broker.state {
@@ -172,7 +172,7 @@ fn dledger_json(group: &str, raft_status: Option<&RaftStatus>) -> Value {
     let Some(raft_status) = raft_status else { return json!({ "group": group }) };
     json!({
         "group": group,
-        "role": role_word(raft_status.role),
+        "role": raft_role_name(raft_status.role),
         "term": raft_status.term.0,
         "leader": raft_status.leader.map(|leader| leader.to_string()),
         "committed": raft_status.committed.0,
@@ -180,7 +180,7 @@ fn dledger_json(group: &str, raft_status: Option<&RaftStatus>) -> Value {
     })
 }
 
-fn name_server(server: &NameServerStatus) -> String {
+fn name_server_state(server: &NameServerStatus) -> String {
     let brokers = server.registered.len();
     match (server.reachable, &server.last_error) {
         (Some(true), _) => format!("answers, {brokers} brokers registered"),
@@ -200,8 +200,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_is_the_one_that_is_wanted_most() {
-        let check = |accept: &str, expected: Format| assert_eq!(format(accept).0, expected, "{accept}");
+    fn format_follows_the_highest_accept_quality() {
+        let check = |accept: &str, expected: Format| assert_eq!(negotiate_format(accept).0, expected, "{accept}");
         check("", Format::Text);
         check("*/*", Format::Text);
         check(

@@ -4,24 +4,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::metrics::stages::{BATCH_BOUNDS, MICROS_BOUNDS, Stages};
+use crate::broker::metrics::stages::{BATCH_BOUNDS, MICROS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
-use crate::env::{Env, Process, TaskKind, Usage};
+use crate::env::{Env, ProcessInfo, TaskKind, Usage};
 use crate::observe::catalogue as series;
-use crate::observe::exposition::{Buckets, Exposition, Format, Owner, Rendering, Source, count};
+use crate::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse, Source, to_sample};
 use crate::observe::recorder::ProcessMetrics;
 use crate::proxy;
 use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
 
 use super::broker_metrics;
-use crate::cluster::members::Members;
+use crate::cluster::members::DledgerTransport;
 use crate::cluster::registration::Registrar;
 use crate::container::controller::{self, Controller};
 use crate::container::supervisor::Supervisor;
-use crate::container::supervisor::status::{BrokerStatus, Serving, State, role_word};
+use crate::container::supervisor::status::{BrokerStatus, Serving, State, raft_role_name};
 
 /// The container's long-lived recorder. Without `[http]` nobody could read it, so it records nothing.
 pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
@@ -31,40 +31,40 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
     let seconds = LATENCY_BOUNDS_MICROS.map(|micros| Duration::from_micros(micros).as_secs_f64());
     let metrics = ProcessMetrics::new(vec![
         (&series::PROXY_CALL_SECONDS, seconds.into()),
-        (&series::CONTROLLER_REQUEST_LATENCY, LATENCY_BOUNDS_MICROS.map(count).into()),
+        (&series::CONTROLLER_REQUEST_LATENCY, LATENCY_BOUNDS_MICROS.map(to_sample).into()),
     ]);
     metrics.start_upkeep(env);
     metrics
 }
 
 /// Where a page of metrics comes from.
-pub(crate) struct Scrape {
+pub(crate) struct Scraper {
     metrics: ProcessMetrics,
     supervisor: Supervisor,
     registrar: Registrar,
     dispatch: Dispatch,
-    members: Members,
+    dledger_transport: DledgerTransport,
     env: Env,
     config: Arc<Config>,
-    proxy: Option<proxy::Figures>,
+    proxy: Option<proxy::ProxyMetrics>,
     pub(crate) controller: Option<Controller>,
 }
 
-impl Scrape {
+impl Scraper {
     pub(crate) fn new(
         supervisor: Supervisor,
         registrar: Registrar,
-        (dispatch, members): (Dispatch, Members),
+        (dispatch, dledger_transport): (Dispatch, DledgerTransport),
         env: &Env,
         config: &Arc<Config>,
         metrics: ProcessMetrics,
-    ) -> Scrape {
-        Scrape {
+    ) -> Scraper {
+        Scraper {
             metrics,
             supervisor,
             registrar,
             dispatch,
-            members,
+            dledger_transport,
             env: env.clone(),
             config: Arc::clone(config),
             proxy: None,
@@ -72,79 +72,79 @@ impl Scrape {
         }
     }
 
-    pub(crate) fn with_proxy(self, proxy: Option<proxy::Figures>) -> Scrape {
-        Scrape { proxy, ..self }
+    pub(crate) fn with_proxy(self, proxy: Option<proxy::ProxyMetrics>) -> Scraper {
+        Scraper { proxy, ..self }
     }
 
-    pub(crate) fn with_controller(self, controller: Option<Controller>) -> Scrape {
-        Scrape { controller, ..self }
+    pub(crate) fn with_controller(self, controller: Option<Controller>) -> Scraper {
+        Scraper { controller, ..self }
     }
 
     /// The page, as of now.
-    pub(crate) async fn page(&self, format: Format) -> Rendering {
+    pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<Source> = Vec::new();
         let mut left_out = 0;
-        for (broker, snapshot) in self.ask_all().await {
+        for (broker, snapshot) in self.collect_snapshots().await {
             let owner = owner(&broker);
             if let Some(snapshot) = &snapshot {
-                left_out += snapshot.left_out;
+                left_out += snapshot.aggregated_series;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
             let serves = broker.state.is_ready() && !broker.state.hangs(now);
             let is_up = serves && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
             // One that serves and has not given its figures yet may be a slave.
             let takes_messages =
-                if serves { snapshot.as_ref().map(|snapshot| snapshot.takes_messages) } else { Some(false) };
-            sources.push(Box::new(move |page| {
-                add_state(page, &owner, &broker, is_up);
+                if serves { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
+            sources.push(Box::new(move |out| {
+                add_state(out, &owner, &broker, is_up);
                 if let Some(takes_messages) = takes_messages {
-                    page.add(&series::BROKER_WRITABLE, Some(&owner), &[], flag(takes_messages));
+                    out.add(&series::BROKER_WRITABLE, Some(&owner), &[], bool_sample(takes_messages));
                 }
                 if let State::Serving(serving) = &broker.state {
-                    add_serving(page, &owner, serving);
-                    add_admission(page, &owner, &serving.admission, snapshot.as_deref());
+                    add_serving(out, &owner, serving);
+                    add_admission(out, &owner, &serving.admission, snapshot.as_deref());
                 }
             }));
         }
-        sources.extend(self.controller.as_ref().map(Controller::source));
-        sources.push(self.own_ports());
-        sources.push(self.name_servers());
+        sources.extend(self.controller.as_ref().map(Controller::metrics_source));
+        sources.push(self.own_port_metrics());
+        sources.push(self.name_server_metrics());
         self.record_shared_resources();
-        self.record_members();
-        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(count(left_out as u64));
+        self.record_dledger_transport();
+        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(left_out as u64));
         sources.extend(self.record_process());
         if let Some(proxy) = &self.proxy {
             proxy.record(!self.config.brokers.is_empty());
         }
-        Rendering::new(format, &self.metrics, sources)
+        ScrapeResponse::new(format, &self.metrics, sources)
     }
 
     /// Every broker with its figures, if it serves and gives them in time.
-    async fn ask_all(&self) -> Vec<(BrokerStatus, Option<Arc<Snapshot>>)> {
-        let ask = |broker: BrokerStatus| {
+    async fn collect_snapshots(&self) -> Vec<(BrokerStatus, Option<Arc<Snapshot>>)> {
+        let spawn_snapshot = |broker: BrokerStatus| {
             let (owner, env): (Arc<str>, _) = (broker.identity.to_string().into(), self.env.clone());
             let task = async move {
                 let snapshot = match &broker.state {
-                    State::Serving(serving) => serving.handle.figures(&env).await,
+                    State::Serving(serving) => serving.handle.metrics(&env).await,
                     _ => None,
                 };
                 (broker, snapshot)
             };
             self.env.tasks.spawn(TaskKind::Http, &owner, task)
         };
-        let asked: Vec<_> = self.supervisor.brokers().into_iter().map(ask).collect();
-        let mut answers = Vec::with_capacity(asked.len());
-        for asked in asked {
-            if let Ok(Ok(answer)) = asked.await {
-                answers.push(answer);
+        let pending: Vec<_> = self.supervisor.brokers().into_iter().map(spawn_snapshot).collect();
+        let mut snapshots = Vec::with_capacity(pending.len());
+        for pending in pending {
+            if let Ok(Ok(result)) = pending.await {
+                snapshots.push(result);
             }
         }
-        answers
+        snapshots
     }
 
     /// The ports that belong to no broker: the container's and the NameServer's.
-    fn own_ports(&self) -> Source {
+    fn own_port_metrics(&self) -> Source {
         let mut ports = Vec::new();
         for port in self.dispatch.ports() {
             let node_type = match &*port.owner {
@@ -154,23 +154,23 @@ impl Scrape {
                 _ => continue,
             };
             let fast = port.address.port() == self.config.container.ports.fast;
-            let owner = Owner::new(["", node_type, &port.owner, "", ""]);
+            let owner = OwnerLabels::new(["", node_type, &port.owner, "", ""]);
             ports.push((owner, if fast { "fast" } else { "main" }, port.counters));
         }
-        Box::new(move |page| ports.iter().for_each(|(owner, name, counters)| add_port(page, owner, name, counters)))
+        Box::new(move |out| ports.iter().for_each(|(owner, name, counters)| add_port(out, owner, name, counters)))
     }
 
     /// The list of NameServers can change, so their series are not kept between scrapes.
-    fn name_servers(&self) -> Source {
+    fn name_server_metrics(&self) -> Source {
         let servers = self.registrar.status();
-        Box::new(move |page| {
+        Box::new(move |out| {
             for server in &servers {
-                page.add(&series::NAMESERVER_REACHABLE, None, &[&server.address], flag(server.reachable == Some(true)));
-                page.add(
+                out.add(&series::NAMESERVER_REACHABLE, None, &[&server.address], bool_sample(server.reachable == Some(true)));
+                out.add(
                     &series::NAMESERVER_REGISTERED,
                     None,
                     &[&server.address],
-                    count(server.registered.len() as u64),
+                    to_sample(server.registered.len() as u64),
                 );
             }
         })
@@ -188,15 +188,15 @@ impl Scrape {
             (&series::POOL_RUNNING, pool.running() as u64),
             (&series::POOL_WAITING, pool.waiting() as u64),
         ] {
-            self.metrics.gauge(family, &[]).set(count(value));
+            self.metrics.gauge(family, &[]).set(to_sample(value));
         }
-        self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.synced());
+        self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.sync_count());
     }
 
     /// Traffic between the members of DLedger groups.
-    fn record_members(&self) {
-        let counters = self.members.counters();
-        self.metrics.gauge(&series::MEMBERS_STREAMS, &[]).set(count(counters.streams.load(Ordering::Relaxed)));
+    fn record_dledger_transport(&self) {
+        let counters = self.dledger_transport.counters();
+        self.metrics.gauge(&series::MEMBERS_STREAMS, &[]).set(to_sample(counters.streams.load(Ordering::Relaxed)));
         let outcomes = [("delivered", &counters.delivered), ("sent", &counters.sent), ("dropped", &counters.dropped)];
         for (outcome, total) in outcomes {
             self.metrics.counter(&series::MEMBERS_LETTERS, &[outcome.into()]).absolute(total.load(Ordering::Relaxed));
@@ -207,128 +207,128 @@ impl Scrape {
     fn record_process(&self) -> Option<Source> {
         let gauge = |family| self.metrics.gauge(family, &[]);
         self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
-        if let Ok(process) = Process::now() {
+        if let Ok(process) = ProcessInfo::now() {
             gauge(&series::PROCESS_START).set(process.started);
-            gauge(&series::PROCESS_VIRTUAL_MEMORY).set(count(process.virtual_bytes));
-            gauge(&series::PROCESS_FILES).set(count(process.open_files));
+            gauge(&series::PROCESS_VIRTUAL_MEMORY).set(to_sample(process.virtual_bytes));
+            gauge(&series::PROCESS_FILES).set(to_sample(process.open_files));
             if let Some(max) = process.open_files_max {
-                gauge(&series::PROCESS_FILES_MAX).set(count(max));
+                gauge(&series::PROCESS_FILES_MAX).set(to_sample(max));
             }
         }
         let usage = Usage::now().ok()?;
-        gauge(&series::PROCESS_MEMORY).set(count(usage.resident_bytes));
-        gauge(&series::PROCESS_THREADS).set(count(usage.threads));
-        Some(Box::new(move |page| page.fractional_counter(&series::PROCESS_CPU, usage.cpu.as_secs_f64())))
+        gauge(&series::PROCESS_MEMORY).set(to_sample(usage.resident_bytes));
+        gauge(&series::PROCESS_THREADS).set(to_sample(usage.threads));
+        Some(Box::new(move |out| out.fractional_counter(&series::PROCESS_CPU, usage.cpu.as_secs_f64())))
     }
 }
 
-fn owner(broker: &BrokerStatus) -> Owner {
+fn owner(broker: &BrokerStatus) -> OwnerLabels {
     let identity = &broker.identity;
-    Owner::new([&identity.cluster, "broker", &identity.name, &identity.id.to_string(), broker.configured_role()])
+    OwnerLabels::new([&identity.cluster, "broker", &identity.name, &identity.id.to_string(), broker.configured_role()])
 }
 
-fn add_state(page: &mut Exposition, owner: &Owner, broker: &BrokerStatus, is_up: bool) {
-    page.add(&series::BROKER_UP, Some(owner), &[], flag(is_up));
-    for word in State::WORDS {
-        page.add(&series::BROKER_STATE, Some(owner), &[word], flag(word == broker.state.word()));
+fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, is_up: bool) {
+    out.add(&series::BROKER_UP, Some(owner), &[], bool_sample(is_up));
+    for state_name in State::NAMES {
+        out.add(&series::BROKER_STATE, Some(owner), &[state_name], bool_sample(state_name == broker.state.name()));
     }
-    page.add(&series::BROKER_RESTARTS, Some(owner), &[], count(broker.restarts));
+    out.add(&series::BROKER_RESTARTS, Some(owner), &[], to_sample(broker.restarts));
     if let Some(replica) = broker.replica() {
-        add_replica(page, owner, &replica);
+        add_replica(out, owner, &replica);
     }
     if let (Some(raft_status), Some(member)) = (&broker.standing, broker.member) {
-        add_raft_status(page, owner, &member.to_string(), raft_status);
+        add_raft_status(out, owner, &member.to_string(), raft_status);
     }
 }
 
 /// What a broker under a Controller is.
-fn add_replica(page: &mut Exposition, owner: &Owner, replica: &ReplicaStatus) {
+fn add_replica(out: &mut Exposition, owner: &OwnerLabels, replica: &ReplicaStatus) {
     let Some(id) = replica.id.map(|id| id.to_string()) else { return };
-    page.add(&series::MASTER_EPOCH, Some(owner), &[&id], replica.epoch.0.into());
-    page.add(&series::SYNC_STATE_SET_SIZE, Some(owner), &[&id], count(replica.sync_state_set.len() as u64));
-    page.add(&series::IN_SYNC_STATE_SET, Some(owner), &[&id], flag(replica.is_in_sync()));
-    page.add(&series::CONTROLLER_REACHABLE, Some(owner), &[&id], flag(replica.controller.is_some()));
+    out.add(&series::MASTER_EPOCH, Some(owner), &[&id], replica.epoch.0.into());
+    out.add(&series::SYNC_STATE_SET_SIZE, Some(owner), &[&id], to_sample(replica.sync_state_set.len() as u64));
+    out.add(&series::IN_SYNC_STATE_SET, Some(owner), &[&id], bool_sample(replica.is_in_sync()));
+    out.add(&series::CONTROLLER_REACHABLE, Some(owner), &[&id], bool_sample(replica.controller.is_some()));
     for role in ReplicaRole::ALL {
-        page.add(&series::REPLICA_ROLE, Some(owner), &[role.as_str(), &id], flag(role == replica.role));
+        out.add(&series::REPLICA_ROLE, Some(owner), &[role.as_str(), &id], bool_sample(role == replica.role));
     }
 }
 
 /// What a member of a DLedger group is.
-fn add_raft_status(page: &mut Exposition, owner: &Owner, member: &str, raft_status: &RaftStatus) {
-    let number = |value: i64| count(u64::try_from(value).unwrap_or(0));
-    page.add(&series::RAFT_TERM, Some(owner), &[member], number(raft_status.term.0.into()));
-    page.add(&series::RAFT_LEADER_KNOWN, Some(owner), &[member], flag(raft_status.leader.is_some()));
-    page.add(&series::RAFT_COMMIT_OFFSET, Some(owner), &[member], number(raft_status.committed.0));
-    page.add(&series::RAFT_ELECTIONS_WON, Some(owner), &[member], count(raft_status.elections));
+fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft_status: &RaftStatus) {
+    let number = |value: i64| to_sample(u64::try_from(value).unwrap_or(0));
+    out.add(&series::RAFT_TERM, Some(owner), &[member], number(raft_status.term.0.into()));
+    out.add(&series::RAFT_LEADER_KNOWN, Some(owner), &[member], bool_sample(raft_status.leader.is_some()));
+    out.add(&series::RAFT_COMMIT_OFFSET, Some(owner), &[member], number(raft_status.committed.0));
+    out.add(&series::RAFT_ELECTIONS_WON, Some(owner), &[member], to_sample(raft_status.elections));
     for role in [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader] {
-        page.add(&series::RAFT_ROLE, Some(owner), &[role_word(role), member], flag(role == raft_status.role));
+        out.add(&series::RAFT_ROLE, Some(owner), &[raft_role_name(role), member], bool_sample(role == raft_status.role));
     }
 }
 
-fn add_serving(page: &mut Exposition, owner: &Owner, serving: &Serving) {
-    page.add(&series::BROKER_START_SECONDS, Some(owner), &[], serving.took.as_secs_f64());
-    page.add(&series::MAILBOX_DEPTH, Some(owner), &[], count(serving.handle.waiting() as u64));
-    page.add(&series::MAILBOX_REFUSED, Some(owner), &[], count(serving.handle.refused()));
-    add_stages(page, owner, serving.handle.stages());
+fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
+    out.add(&series::BROKER_START_SECONDS, Some(owner), &[], serving.took.as_secs_f64());
+    out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
+    out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
+    add_stages(out, owner, serving.handle.stages());
     for (name, counters) in ["main", "fast"].into_iter().zip(&serving.ports) {
-        add_port(page, owner, name, counters);
+        add_port(out, owner, name, counters);
     }
 }
 
-fn add_stages(page: &mut Exposition, owner: &Owner, stages: &Stages) {
+fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
     let times =
         [("queue", &stages.queue), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
     for (stage, times) in times {
         let seconds = MICROS_BOUNDS.map(|micros| Duration::from_micros(micros).as_secs_f64());
         let sum = Duration::from_nanos(times.sum()).as_secs_f64();
         let buckets = Buckets { bounds: &seconds, counts: &times.counts(), sum };
-        page.histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
+        out.histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
     }
     for (family, sizes) in [(&series::BATCH_REQUESTS, &stages.requests), (&series::BATCH_APPENDS, &stages.appends)] {
-        let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.counts(), sum: count(sizes.sum()) };
-        page.histogram(family, Some(owner), &[], buckets);
+        let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.counts(), sum: to_sample(sizes.sum()) };
+        out.histogram(family, Some(owner), &[], buckets);
     }
 }
 
-fn add_admission(page: &mut Exposition, owner: &Owner, admission: &Admission, snapshot: Option<&Snapshot>) {
+fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission, snapshot: Option<&Snapshot>) {
     for lane in Lane::ALL {
         let (requests, bytes) = admission.in_flight(lane);
         let labels = [lane.label()];
-        page.add(&series::LANE_REQUESTS, Some(owner), &labels, count(requests as u64));
-        page.add(&series::LANE_BYTES, Some(owner), &labels, count(bytes as u64));
-        page.add(&series::LANE_REFUSED, Some(owner), &labels, count(admission.refused(lane) as u64));
+        out.add(&series::LANE_REQUESTS, Some(owner), &labels, to_sample(requests as u64));
+        out.add(&series::LANE_BYTES, Some(owner), &labels, to_sample(bytes as u64));
+        out.add(&series::LANE_REFUSED, Some(owner), &labels, to_sample(admission.refused(lane) as u64));
         let (processor, held) = match lane {
             Lane::Send => ("send", 0),
             Lane::Fetch => ("pull", snapshot.map_or(0, |snapshot| snapshot.held_pulls)),
             Lane::Control => ("admin", 0),
         };
         let waiting = requests.saturating_sub(held);
-        page.add(&series::PROCESSOR_WATERMARK, Some(owner), &[processor], count(waiting as u64));
+        out.add(&series::PROCESSOR_WATERMARK, Some(owner), &[processor], to_sample(waiting as u64));
     }
-    if page.wants(&[&series::SENDS_REFUSED]) {
+    if out.wants(&[&series::SENDS_REFUSED]) {
         for (reason, refused) in admission.latencies().refused_sends() {
             // What did not even get into its lane has no latency.
             let before = if reason == "busy" { admission.refused(Lane::Send) as u64 } else { 0 };
-            page.add(&series::SENDS_REFUSED, Some(owner), &[reason], count(refused + before));
+            out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + before));
         }
     }
-    if page.wants(&[&series::RPC_LATENCY]) {
-        add_latencies(page, owner, admission);
+    if out.wants(&[&series::RPC_LATENCY]) {
+        add_latencies(out, owner, admission);
     }
 }
 
-fn add_latencies(page: &mut Exposition, owner: &Owner, admission: &Admission) {
-    let bounds = LATENCY_BOUNDS_MICROS.map(|micros| count(micros) / 1_000.0);
+fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission) {
+    let bounds = LATENCY_BOUNDS_MICROS.map(|micros| to_sample(micros) / 1_000.0);
     for (rpc, latency) in admission.latencies().all() {
         let polling = if rpc.long_polling { "true" } else { "false" };
         let labels = [broker_metrics::PROTOCOL, rpc.request_name(), rpc.response_name(), polling, rpc.result.label()];
         let sum = Duration::from_micros(latency.sum_micros()).as_secs_f64() * 1_000.0;
         let buckets = Buckets { bounds: &bounds, counts: &latency.counts(), sum };
-        page.histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
+        out.histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
     }
 }
 
-fn add_port(page: &mut Exposition, owner: &Owner, port: &str, counters: &Counters) {
+fn add_port(out: &mut Exposition, owner: &OwnerLabels, port: &str, counters: &Counters) {
     let values = [
         (&series::PORT_CONNECTIONS, &counters.active),
         (&series::PORT_ACCEPTED, &counters.accepted),
@@ -341,13 +341,13 @@ fn add_port(page: &mut Exposition, owner: &Owner, port: &str, counters: &Counter
         (&series::PORT_WRITES, &counters.writes),
     ];
     for (family, value) in values {
-        page.add(family, Some(owner), &[port], count(value.load(Ordering::Relaxed)));
+        out.add(family, Some(owner), &[port], to_sample(value.load(Ordering::Relaxed)));
     }
     for reason in CloseReason::ALL {
-        page.add(&series::PORT_CLOSED, Some(owner), &[port, reason.label()], count(counters.closed(reason)));
+        out.add(&series::PORT_CLOSED, Some(owner), &[port, reason.label()], to_sample(counters.closed(reason)));
     }
 }
 
-fn flag(holds: bool) -> f64 {
-    if holds { 1.0 } else { 0.0 }
+fn bool_sample(value: bool) -> f64 {
+    if value { 1.0 } else { 0.0 }
 }

@@ -21,18 +21,18 @@ pub(crate) fn text(
         let wrote = writeln!(out, "{}", text.trim_end());
         debug_assert!(wrote.is_ok(), "writing into a String does not fail");
     };
-    let rows: Vec<[String; 6]> = std::iter::once(HEAD.map(str::to_owned)).chain(brokers.iter().map(row)).collect();
+    let rows: Vec<[String; 6]> = std::iter::once(HEADER.map(str::to_owned)).chain(brokers.iter().map(row)).collect();
     let widths: [usize; 6] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     for row in rows.iter().skip(usize::from(brokers.is_empty())) {
         line(row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect());
     }
     for broker in brokers {
-        let (word, detail) = (broker.state.word(), broker.state.detail(now));
+        let (state_name, detail) = (broker.state.name(), broker.state.detail(now));
         if !broker.state.is_ready() && !detail.is_empty() {
-            line(format!("{} {word}: {detail}", broker.title()));
+            line(format!("{} {state_name}: {detail}", broker.display_name()));
         } else if let Some(replica) = broker.replica() {
-            line(format!("{}: {replica}", broker.title()));
+            line(format!("{}: {replica}", broker.display_name()));
         }
     }
     let (bind, ports) = (config.container.bind, config.container.ports);
@@ -44,7 +44,7 @@ pub(crate) fn text(
         line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
     }
     if let Some(controller) = &config.controller {
-        line(format!("Controller  {}, {}", SocketAddr::new(controller.bind, controller.port()), controller.title()));
+        line(format!("Controller  {}, {}", SocketAddr::new(controller.bind, controller.port()), controller.display_name()));
     }
     if let Some(http) = http {
         line(format!("http        http://{http}/metrics /readyz /brokers"));
@@ -71,7 +71,7 @@ fn role(broker: &BrokerStatus) -> String {
     }
 }
 
-const HEAD: [&str; 6] = ["BROKER", "ROLE", "ADDRESS", "MESSAGES", "READY AFTER", "STORE"];
+const HEADER: [&str; 6] = ["BROKER", "ROLE", "ADDRESS", "MESSAGES", "READY AFTER", "STORE"];
 
 fn row(broker: &BrokerStatus) -> [String; 6] {
     let (messages, took) = match &broker.state {
@@ -79,7 +79,7 @@ fn row(broker: &BrokerStatus) -> [String; 6] {
             let took = format!("{} ms", serving.took.as_millis());
             (serving.messages.to_string(), serving.joining.as_ref().map_or(took, |_| "joining".to_owned()))
         }
-        state => ("-".to_owned(), state.word().to_owned()),
+        state => ("-".to_owned(), state.name().to_owned()),
     };
-    [broker.title(), role(broker), broker.endpoint.clone(), messages, took, broker.store.display().to_string()]
+    [broker.display_name(), role(broker), broker.endpoint.clone(), messages, took, broker.store.display().to_string()]
 }

@@ -14,15 +14,15 @@ use crate::config::STORE_FILES;
 use crate::env::raise_file_limit;
 
 /// For the process itself: HTTP, the ports of the container, the runtime, a log file.
-const PROCESS: u64 = 96;
+const PROCESS_RESERVED: u64 = 96;
 /// For a broker besides the files of its store: ports, links to others, files and folders that are open for a moment.
-const BROKER: u64 = 16;
+const BROKER_RESERVED: u64 = 16;
 /// Files that a store keeps open at least.
 const STORE_FILES_MIN: usize = 8;
 
 /// Who may have how many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Descriptors {
+pub(crate) struct FdBudget {
     /// All connections together.
     pub(crate) connections: u64,
     /// Open files of each store.
@@ -30,15 +30,15 @@ pub(crate) struct Descriptors {
 }
 
 /// Shares out `limit` between `brokers` and at most `connections`.
-pub(crate) fn share_out(limit: Option<u64>, brokers: usize, connections: usize) -> Descriptors {
+pub(crate) fn allocate(limit: Option<u64>, brokers: usize, connections: usize) -> FdBudget {
     let (brokers, connections) = (brokers.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
-    let wanted = PROCESS + brokers * (BROKER + STORE_FILES as u64);
-    let kept = wanted.min(limit / 4 * 3);
-    let of_a_broker = kept.saturating_sub(PROCESS) / brokers;
-    let files = usize::try_from(of_a_broker.saturating_sub(BROKER)).unwrap_or(usize::MAX);
-    Descriptors {
-        connections: connections.min(limit - kept).max(1),
+    let wanted = PROCESS_RESERVED + brokers * (BROKER_RESERVED + STORE_FILES as u64);
+    let reserved = wanted.min(limit / 4 * 3);
+    let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / brokers;
+    let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
+    FdBudget {
+        connections: connections.min(limit - reserved).max(1),
         store_files: files.clamp(STORE_FILES_MIN, STORE_FILES),
     }
 }
@@ -56,7 +56,7 @@ pub(crate) fn raise_limit(brokers: usize, connections: usize) {
     // Where that is refused, the lower limit is shared out.
     raise_file_limit();
     let files = limit();
-    let Descriptors { connections: possible, store_files } = share_out(files, brokers, connections);
+    let FdBudget { connections: possible, store_files } = allocate(files, brokers, connections);
     let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit (ulimit -Hn, \
                   LimitNOFILE) or lower limits.connections";
     if possible < connections as u64 / 2 {
@@ -71,11 +71,11 @@ mod tests {
     use super::*;
 
     fn check(limit: Option<u64>, brokers: usize, connections: u64, store_files: usize) {
-        assert_eq!(share_out(limit, brokers, 20_000), Descriptors { connections, store_files }, "{limit:?}, {brokers}");
+        assert_eq!(allocate(limit, brokers, 20_000), FdBudget { connections, store_files }, "{limit:?}, {brokers}");
     }
 
     #[test]
-    fn stores_have_theirs_before_connections() {
+    fn store_files_take_priority_over_connections() {
         check(None, 1_000, 20_000, 96);
         check(Some(1 << 20), 32, 20_000, 96);
         check(Some(4_096), 5, 4_096 - 96 - 5 * 112, 96);

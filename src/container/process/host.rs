@@ -4,16 +4,16 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 
-use crate::config::{self, Outside};
+use crate::config::{self, HostEnv};
 use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 
 /// Jobs of all brokers together that may wait for a thread of the pool.
-const POOL_QUEUE: usize = 4_096;
+const POOL_QUEUE_MAX: usize = 4_096;
 
 /// The machine as the configuration sees it.
 #[must_use]
-pub fn outside() -> Outside {
-    Outside {
+pub fn outside() -> HostEnv {
+    HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
         var: Box::new(|name| std::env::var(name).ok()),
         local_address: local_address(),
@@ -31,7 +31,7 @@ pub fn environment(config: &config::Container) -> io::Result<Env> {
         clock: Arc::new(SystemClock::new()),
         disk: Arc::new(SystemDisk),
         entropy: Arc::new(SystemEntropy),
-        pool: IoPool::start(config.limits.io_threads, POOL_QUEUE)?,
+        pool: IoPool::start(config.limits.io_threads, POOL_QUEUE_MAX)?,
         tasks: Tasks::new(),
     })
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::{Config, Outside};
+use crate::config::{Config, HostEnv};
 use crate::env::{Env, Output, ignores_hangup};
 use crate::observe::logs;
 
@@ -52,11 +52,11 @@ pub enum Outcome {
 }
 
 /// How long the table at the start may take to be shown before nobody waits for it any more.
-const SHOWN_WITHIN: Duration = Duration::from_millis(500);
+const BANNER_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Like [`run_to_end`], for programs that know three ends.
 #[must_use]
-pub fn run(config: Config, outside: Outside) -> Exit {
+pub fn run(config: Config, outside: HostEnv) -> Exit {
     match run_to_end(config, outside) {
         Outcome::Clean => Exit::Clean,
         Outcome::NotStarted => Exit::NotStarted,
@@ -68,7 +68,7 @@ pub fn run(config: Config, outside: Outside) -> Exit {
 ///
 /// The table of brokers goes to stdout when all of them have served or failed once.
 #[must_use]
-pub fn run_to_end(config: Config, outside: Outside) -> Outcome {
+pub fn run_to_end(config: Config, outside: HostEnv) -> Outcome {
     fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         // One more, in reserve.
@@ -86,23 +86,23 @@ pub fn run_to_end(config: Config, outside: Outside) -> Outcome {
     outcome
 }
 
-async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
-    env.tasks.keep_reserve();
+async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
+    env.tasks.start_spare_worker();
     let mut signals = match Signals::listen() {
         Ok(signals) => signals,
         Err(error) => return not_started(&StartError::Threads(error)),
     };
-    let shown = config.clone();
-    let began = env.clock.monotonic();
+    let banner_config = config.clone();
+    let started_at = env.clock.monotonic();
     let container = match Container::start(config, outside, env).await {
         Ok(container) => container,
         Err(error) => return not_started(&error),
     };
-    let asked = tokio::select! {
+    let early_signal = tokio::select! {
         () = container.settled() => None,
         name = signals.next() => Some(name),
     };
-    let name = match asked {
+    let name = match early_signal {
         Some(name) => name,
         None => {
             let now = env.clock.monotonic();
@@ -111,9 +111,9 @@ async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
                 !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
             // The process is about to end, so nobody starts them again.
             for broker in brokers.iter_mut().filter(|_| have_failed) {
-                broker.state.give_up();
+                broker.state.cancel_restart();
             }
-            print(&banner::text(&shown, &brokers, container.http_address(), now, now.saturating_sub(began)));
+            print(&banner::text(&banner_config, &brokers, container.http_address(), now, now.saturating_sub(started_at)));
             if have_failed {
                 container.stop().await;
                 return not_started(&StartError::NoBroker(brokers.len()));
@@ -122,10 +122,10 @@ async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
         }
     };
     tracing::info!(signal = name, "stopping; a second signal ends the process at once");
-    let began = env.clock.monotonic();
+    let started_at = env.clock.monotonic();
     tokio::select! {
         unsaved = container.shutdown() => {
-            let took = env.clock.monotonic().saturating_sub(began);
+            let took = env.clock.monotonic().saturating_sub(started_at);
             for what in &unsaved {
                 tracing::error!("not saved: {what}");
             }
@@ -140,7 +140,7 @@ async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
                 }
             }
         }
-        name = signals.again(env) => {
+        name = signals.second_signal(env) => {
             tracing::warn!(signal = name, "ended without waiting; what was not synced is recovered at the next start");
             Outcome::Forced
         }
@@ -148,7 +148,7 @@ async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
 }
 
 fn not_started(error: &StartError) -> Outcome {
-    logs::tell(&format!("error: {error}"));
+    logs::print_stderr(&format!("error: {error}"));
     Outcome::NotStarted
 }
 
@@ -157,7 +157,7 @@ fn print(text: &str) {
     match Output::start("stdout", io::stdout(), |_| String::new()) {
         Ok(stdout) => {
             stdout.write(text.as_bytes());
-            stdout.flush(SHOWN_WITHIN);
+            stdout.flush(BANNER_FLUSH_TIMEOUT);
         }
         Err(error) => tracing::debug!(%error, "the table was not printed"),
     }
@@ -173,15 +173,15 @@ struct Signals {
 }
 
 /// One request to stop may arrive as several signals: `timeout`, a terminal and `cargo run` signal a process and its group.
-const SAME_REQUEST: Duration = Duration::from_millis(500);
+const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 
 impl Signals {
     /// A signal that is a second request.
-    async fn again(&mut self, env: &Env) -> &'static str {
+    async fn second_signal(&mut self, env: &Env) -> &'static str {
         let first = env.clock.monotonic();
         loop {
             let name = self.next().await;
-            if env.clock.monotonic().saturating_sub(first) >= SAME_REQUEST {
+            if env.clock.monotonic().saturating_sub(first) >= SIGNAL_DEBOUNCE {
                 return name;
             }
         }

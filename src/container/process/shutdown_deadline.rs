@@ -7,24 +7,24 @@
 use std::time::Duration;
 
 /// Nothing has moved for so long: the disk hangs. What comes after the brokers takes some seconds more.
-pub(super) const STILL: Duration = Duration::from_secs(20);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// However much moves.
-pub(super) const WHOLE: Duration = Duration::from_secs(75);
+pub(super) const TOTAL_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// A broker that only opens its store has nothing to save, and may need hours.
-const OPENING: Duration = Duration::from_secs(10);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The log says what is waited for.
-const TOLD_AFTER: Duration = Duration::from_secs(7);
+const WARN_AFTER: Duration = Duration::from_secs(7);
 
 /// A stop, and when it last got somewhere. Times are monotonic.
 #[derive(Debug)]
-pub(crate) struct Patience {
-    began: Duration,
-    moved: Duration,
-    moves: u64,
-    is_told: bool,
+pub(crate) struct ShutdownDeadline {
+    started_at: Duration,
+    last_progress_at: Duration,
+    progress: u64,
+    has_warned: bool,
 }
 
 /// What to do.
@@ -33,29 +33,29 @@ pub(crate) enum Action {
     /// Look again.
     Wait,
     /// Say who is waited for, and look again.
-    Tell,
+    Warn,
     /// End without them.
     GiveUp,
 }
 
-impl Patience {
+impl ShutdownDeadline {
     /// Begins; `moves` is a count that grows with whatever gets done.
-    pub(crate) fn begin(now: Duration, moves: u64) -> Patience {
-        Patience { began: now, moved: now, moves, is_told: false }
+    pub(crate) fn new(now: Duration, progress: u64) -> ShutdownDeadline {
+        ShutdownDeadline { started_at: now, last_progress_at: now, progress, has_warned: false }
     }
 
     /// Looks at the count; `saves` tells whether any of the brokers left has something to save.
-    pub(crate) fn look(&mut self, now: Duration, moves: u64, saves: bool) -> Action {
-        if moves != self.moves {
-            (self.moves, self.moved) = (moves, now);
+    pub(crate) fn check(&mut self, now: Duration, progress: u64, is_saving: bool) -> Action {
+        if progress != self.progress {
+            (self.progress, self.last_progress_at) = (progress, now);
         }
         let since = |then: Duration| now.saturating_sub(then);
-        let limit = if saves { WHOLE } else { OPENING };
-        if since(self.began) >= limit || since(self.moved) >= STILL {
+        let limit = if is_saving { TOTAL_TIMEOUT } else { RECOVERY_TIMEOUT };
+        if since(self.started_at) >= limit || since(self.last_progress_at) >= STALL_TIMEOUT {
             return Action::GiveUp;
         }
-        if saves && since(self.began) >= TOLD_AFTER && !std::mem::replace(&mut self.is_told, true) {
-            return Action::Tell;
+        if is_saving && since(self.started_at) >= WARN_AFTER && !std::mem::replace(&mut self.has_warned, true) {
+            return Action::Warn;
         }
         Action::Wait
     }
@@ -66,24 +66,24 @@ mod tests {
     use super::*;
 
     /// Looks at these seconds, with these counts, and says when it gave up.
-    fn gives_up(moves: impl Fn(u64) -> u64, saves: bool) -> u64 {
-        let mut patience = Patience::begin(Duration::from_secs(100), moves(0));
-        let mut look = |second: u64| patience.look(Duration::from_secs(100 + second), moves(second), saves);
-        (1..1_000).find(|second| look(*second) == Action::GiveUp).unwrap()
+    fn give_up_second(progress: impl Fn(u64) -> u64, is_saving: bool) -> u64 {
+        let mut deadline = ShutdownDeadline::new(Duration::from_secs(100), progress(0));
+        let mut check = |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), is_saving);
+        (1..1_000).find(|second| check(*second) == Action::GiveUp).unwrap()
     }
 
     #[test]
-    fn a_stop_that_gets_somewhere_goes_on_until_it_would_be_killed() {
-        assert_eq!(gives_up(|_| 0, true), 20, "nothing moves");
-        assert_eq!(gives_up(|second| second.min(30), true), 50, "a disk hangs after a while");
-        assert_eq!(gives_up(|second| second / 19, true), 75, "a disk that is slow");
-        assert_eq!(gives_up(|second| second, false), 10, "a recovery");
+    fn shutdown_continues_while_it_progresses_up_to_the_total_timeout() {
+        assert_eq!(give_up_second(|_| 0, true), 20, "nothing moves");
+        assert_eq!(give_up_second(|second| second.min(30), true), 50, "a disk hangs after a while");
+        assert_eq!(give_up_second(|second| second / 19, true), 75, "a disk that is slow");
+        assert_eq!(give_up_second(|second| second, false), 10, "a recovery");
     }
 
     #[test]
-    fn the_log_says_once_what_is_waited_for() {
-        let mut patience = Patience::begin(Duration::ZERO, 0);
-        let told = (1..20).filter(|second| patience.look(Duration::from_secs(*second), 0, true) == Action::Tell);
-        assert_eq!(told.collect::<Vec<_>>(), [7]);
+    fn slow_shutdown_warns_once() {
+        let mut deadline = ShutdownDeadline::new(Duration::ZERO, 0);
+        let warnings = (1..20).filter(|second| deadline.check(Duration::from_secs(*second), 0, true) == Action::Warn);
+        assert_eq!(warnings.collect::<Vec<_>>(), [7]);
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::action::Announcement;
-use crate::broker::{Members, Started};
+use crate::broker::engine::action::RegistrationInfo;
+use crate::broker::{Members, StartedBroker};
 use crate::config;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::body::topic::TopicConfigAndMapping;
@@ -12,8 +12,8 @@ use crate::protocol::ids::BrokerIdentity;
 use crate::cluster::registration::{Membership, Registrar, Registration};
 
 /// What the NameServers are to know of a broker.
-pub(crate) fn registration(config: &config::Broker, started: &Started, online: bool) -> Registration {
-    let announcement: Announcement = started.announcements.borrow().clone();
+pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, online: bool) -> Registration {
+    let announcement: RegistrationInfo = started.registrations.borrow().clone();
     let membership = Membership {
         joining: !online,
         heartbeat_every: config.registration.heartbeat_interval,
@@ -33,7 +33,7 @@ pub(crate) fn registration(config: &config::Broker, started: &Started, online: b
         ha_address: config.ha_endpoint(),
         zone: None,
         group: config.group.acting_master.then_some(membership),
-        looks_for_others: started.looks_for_others,
+        queries_members: started.checks_for_replicas,
         period: config.registration.period,
         timeout: config.registration.timeout,
         force: config.registration.force,
@@ -42,9 +42,9 @@ pub(crate) fn registration(config: &config::Broker, started: &Started, online: b
 }
 
 /// Why a master that began with nothing is not ready yet: others have its name, and it has not said what it makes of that.
-pub(super) fn others_named(own: &BrokerIdentity, started: &Started, registrar: &Registrar) -> Option<Arc<str>> {
+pub(super) fn peer_check_reason(identity: &BrokerIdentity, started: &StartedBroker, registrar: &Registrar) -> Option<Arc<str>> {
     let members = registrar.members();
-    let has_others = |Members(named): &Members| named.keys().any(|id| *id != own.id);
-    let is_alone = !started.looks_for_others || !members.borrow().get(own).is_some_and(has_others);
+    let has_others = |Members(addresses): &Members| addresses.keys().any(|id| *id != identity.id);
+    let is_alone = !started.checks_for_replicas || !members.borrow().get(identity).is_some_and(has_others);
     (!is_alone).then(|| "began with nothing, and looks at the others of its name".into())
 }

@@ -9,11 +9,11 @@ use super::status::BrokerStatus;
 use crate::container::error::Error;
 
 /// Cluster, name and id, and of a member of a DLedger group its own name.
-pub(crate) fn title(broker: &config::Broker) -> String {
-    of(&broker.identity, member(broker))
+pub(crate) fn display_name(broker: &config::Broker) -> String {
+    format_name(&broker.identity, member(broker))
 }
 
-pub(crate) fn of(identity: &BrokerIdentity, member: Option<MemberId>) -> String {
+pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -> String {
     member.map_or_else(|| identity.to_string(), |member| format!("{identity} ({member})"))
 }
 
@@ -27,11 +27,11 @@ pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
 ///
 /// # Errors
 /// None of those here is meant.
-pub(crate) fn meant(wanted: &BrokerIdentity, here: Vec<BrokerStatus>) -> Result<BrokerStatus, Error> {
-    let is_of_name = |broker: &BrokerStatus| {
+pub(crate) fn find_for_removal(wanted: &BrokerIdentity, here: Vec<BrokerStatus>) -> Result<BrokerStatus, Error> {
+    let is_group_member = |broker: &BrokerStatus| {
         broker.identity.cluster == wanted.cluster && broker.identity.name == wanted.name && broker.member.is_some()
     };
-    let mut members: Vec<BrokerStatus> = here.iter().filter(|broker| is_of_name(broker)).cloned().collect();
+    let mut members: Vec<BrokerStatus> = here.iter().filter(|broker| is_group_member(broker)).cloned().collect();
     if let Some(found) = here.into_iter().find(|broker| broker.identity == *wanted) {
         return Ok(found);
     }
@@ -39,7 +39,7 @@ pub(crate) fn meant(wanted: &BrokerIdentity, here: Vec<BrokerStatus>) -> Result<
         return Ok(members.remove(0));
     }
     let names: Vec<String> =
-        members.iter().map(|broker| format!("{} (for clients {})", broker.title(), broker.id_for_clients())).collect();
+        members.iter().map(|broker| format!("{} (for clients {})", broker.display_name(), broker.id_for_clients())).collect();
     match names.is_empty() {
         true => Err(Error::NotExist),
         false => Err(Error::NotThatOne { wanted: wanted.clone(), here: names.join(", ") }),

@@ -23,34 +23,34 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 
-use crate::broker::{Exit, Links, Members, Presence, RaftStatus, Started, Upstream};
+use crate::broker::{Exit, PeerChannels, Members, Presence, RaftStatus, StartedBroker, Upstream};
 use crate::config;
 use crate::dispatch;
-use crate::env::sleep_if;
+use crate::env::sleep_or_pending;
 use crate::env::{Env, Panicked, TaskKind, Tasks};
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
 
-use super::announce::{others_named, registration};
+use super::announce::{peer_check_reason, registration};
 use super::display_name;
-use super::ports::{Ports, Reception};
-use super::restart::{Action, Event, Restart};
+use super::ports::{BrokerPorts, StartupGate};
+use super::restart::{Action, Event, RestartBackoff};
 use super::startup::{self, start_broker};
 use super::status::{Serving, State};
 use crate::cluster::escape;
 use crate::cluster::masters;
-use crate::cluster::registration::Second;
-use crate::container::dledger::group_member::{self, MemberLife};
+use crate::cluster::registration::DuplicateMaster;
+use crate::container::dledger::group_member::{self, DledgerMember};
 use crate::container::dledger::peers;
 use crate::container::shared::Shared;
 
 /// How often a master is started whose name has another one that lives and is served. The other one may be about to stop, but after a minute
 /// this one stays out: it must not take the name when the other one is away for a moment. One that has less in its log stays out at once.
-const SECOND_STARTS: u32 = 6;
+const DUPLICATE_MASTER_STARTS_MAX: u32 = 6;
 
 /// What is done when the first start fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FirstFailure {
+pub(crate) enum FirstFailurePolicy {
     /// Try again: the broker is part of the configuration.
     Retry,
     /// Leave nothing behind: somebody waits for the answer of ADD_BROKER.
@@ -58,47 +58,47 @@ pub(crate) enum FirstFailure {
 }
 
 /// What a member of a DLedger group says it is, always the newest.
-type RaftStatuses = watch::Receiver<Option<RaftStatus>>;
+type RaftStatusReceiver = watch::Receiver<Option<RaftStatus>>;
 
 /// What others hold of a life.
 #[derive(Clone)]
-pub(crate) struct Life {
+pub(crate) struct LifecycleHandle {
     state: watch::Receiver<State>,
     restarts: watch::Receiver<u64>,
     upstream: watch::Receiver<Upstream>,
-    raft_status: watch::Receiver<Option<RaftStatuses>>,
+    raft_status: watch::Receiver<Option<RaftStatusReceiver>>,
     tasks: Tasks,
 }
 
-impl Life {
+impl LifecycleHandle {
     /// Begins; the state can be watched from the first moment on. `others` are the folders of the brokers beside it.
-    pub(crate) fn begin(
+    pub(crate) fn spawn(
         shared: &Arc<Shared>,
         config: &Arc<config::Broker>,
-        first: FirstFailure,
-        others: Vec<PathBuf>,
-    ) -> Life {
-        let (state, states) = watch::channel(State::Starting { progress: Arc::default() });
-        let (restarts, restarted) = watch::channel(0);
-        let (upstream, upstreams) = watch::channel(Upstream::default());
-        let (raft_status, stands) = watch::channel(None);
-        let tasks = shared.lives.child();
-        let life = Living {
+        policy: FirstFailurePolicy,
+        other_roots: Vec<PathBuf>,
+    ) -> LifecycleHandle {
+        let (state, state_receiver) = watch::channel(State::Starting { progress: Arc::default() });
+        let (restarts, restarts_receiver) = watch::channel(0);
+        let (upstream, upstream_receiver) = watch::channel(Upstream::default());
+        let (raft_status, raft_status_receiver) = watch::channel(None);
+        let tasks = shared.lifecycles.child();
+        let task = LifecycleTask {
             shared: Arc::clone(shared),
             config: Arc::clone(config),
-            others: others.into(),
-            owner: display_name::title(config).into(),
+            other_roots: other_roots.into(),
+            owner: display_name::display_name(config).into(),
             tasks: tasks.clone(),
             state,
             restarts,
             upstream: Arc::new(upstream),
             raft_status,
-            told: None,
-            refused: 0,
+            reported_master: None,
+            duplicate_refusals: 0,
         };
-        let owner = Arc::clone(&life.owner);
-        drop(tasks.spawn(TaskKind::Supervisor, &owner, life.run(first)));
-        Life { state: states, restarts: restarted, upstream: upstreams, raft_status: stands, tasks }
+        let owner = Arc::clone(&task.owner);
+        drop(tasks.spawn(TaskKind::Supervisor, &owner, task.run(policy)));
+        LifecycleHandle { state: state_receiver, restarts: restarts_receiver, upstream: upstream_receiver, raft_status: raft_status_receiver, tasks }
     }
 
     /// What it is doing now.
@@ -122,7 +122,7 @@ impl Life {
     }
 
     /// Waits for the end of the first try and returns what came of it.
-    pub(crate) async fn settled(&self) -> State {
+    pub(crate) async fn wait_first_start(&self) -> State {
         let mut state = self.state.clone();
         match state.wait_for(State::is_settled).await {
             Ok(state) => state.clone(),
@@ -132,19 +132,19 @@ impl Life {
     }
 
     /// Waits until the broker serves clients or has failed.
-    pub(super) async fn joined(&self) {
+    pub(super) async fn wait_online(&self) {
         let mut state = self.state.clone();
         // An error says that the life has ended.
         let _ended = state.wait_for(|state| state.is_settled() && !state.is_joining()).await;
     }
 
     /// Whether both are doors to one life.
-    pub(crate) fn is(&self, other: &Life) -> bool {
+    pub(crate) fn is_same(&self, other: &LifecycleHandle) -> bool {
         self.state.same_channel(&other.state)
     }
 
     /// Asks the broker to stop and does not wait.
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         self.tasks.cancel();
     }
 
@@ -156,62 +156,62 @@ impl Life {
 }
 
 /// Why a broker does not run any more.
-enum Ended {
-    Asked,
+enum StopReason {
+    Requested,
     /// Asked too, but it could not save everything.
     Unsaved(String),
     Failed(String),
 }
 
 /// A broker that serves, with all that must be taken down again.
-struct Running {
-    started: Started,
-    ports: Ports,
+struct RunningBroker {
+    started: StartedBroker,
+    ports: BrokerPorts,
     /// Where the broker learns who is in its group.
     members: watch::Sender<Option<Members>>,
     /// Its seat in its DLedger group.
-    member_life: Option<MemberLife>,
+    dledger_member: Option<DledgerMember>,
 }
 
-struct Living {
+struct LifecycleTask {
     shared: Arc<Shared>,
     config: Arc<config::Broker>,
     /// Folders of the brokers beside it.
-    others: Arc<[PathBuf]>,
+    other_roots: Arc<[PathBuf]>,
     owner: Arc<str>,
     tasks: Tasks,
     state: watch::Sender<State>,
     restarts: watch::Sender<u64>,
     upstream: Arc<watch::Sender<Upstream>>,
-    raft_status: watch::Sender<Option<RaftStatuses>>,
+    raft_status: watch::Sender<Option<RaftStatusReceiver>>,
     /// What the NameServers last said of its master.
-    told: Option<Upstream>,
+    reported_master: Option<Upstream>,
     /// How often in a row another master of its name was there.
-    refused: u32,
+    duplicate_refusals: u32,
 }
 
-impl Living {
-    async fn run(mut self, first: FirstFailure) {
-        let mut restart = Restart::default();
-        let mut gives_up = first == FirstFailure::GiveUp;
+impl LifecycleTask {
+    async fn run(mut self, policy: FirstFailurePolicy) {
+        let mut restart = RestartBackoff::default();
+        let mut gives_up = policy == FirstFailurePolicy::GiveUp;
         loop {
             let ended = match self.start().await {
                 Ok(running) => {
                     gives_up = false;
-                    restart.apply(self.now(), Event::Serves);
+                    restart.apply(self.now(), Event::Started);
                     self.serve(running).await
                 }
                 Err(ended) => ended,
             };
             let reason = match ended {
-                Ended::Asked => break,
-                Ended::Unsaved(reason) => {
+                StopReason::Requested => break,
+                StopReason::Unsaved(reason) => {
                     self.state.send_replace(State::Failed { reason: reason.into(), restart_at: None });
                     return;
                 }
-                Ended::Failed(reason) => reason,
+                StopReason::Failed(reason) => reason,
             };
-            if !self.pause(&mut restart, &reason, gives_up).await {
+            if !self.wait_for_restart(&mut restart, &reason, gives_up).await {
                 return;
             }
             self.restarts.send_modify(|restarts| *restarts += 1);
@@ -220,10 +220,10 @@ impl Living {
     }
 
     /// Shows the failure and waits; false when there is to be no further start.
-    async fn pause(&self, restart: &mut Restart, reason: &str, gives_up: bool) -> bool {
+    async fn wait_for_restart(&self, restart: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
         let now = self.now();
         let Action::StartAt(at) = restart.apply(now, Event::Failed) else { return false };
-        let restart_at = (!gives_up && self.refused < SECOND_STARTS).then_some(at);
+        let restart_at = (!gives_up && self.duplicate_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(at);
         self.state.send_replace(State::Failed { reason: reason.into(), restart_at });
         if gives_up {
             return false;
@@ -235,94 +235,94 @@ impl Living {
                 self.state.send_replace(State::Stopped);
                 false
             }
-            () = sleep_if(restart_in) => true,
+            () = sleep_or_pending(restart_in) => true,
         }
     }
 
     /// Ports, store, reception, registration, in this order; takes down what it took when a step fails.
-    async fn start(&mut self) -> Result<Running, Ended> {
-        let began = self.now();
+    async fn start(&mut self) -> Result<RunningBroker, StopReason> {
+        let started_at = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.config = startup::resolved(&self.config).await.map_err(Ended::Failed)?;
-        self.config = peers::known(&self.shared.env, &self.config).await;
-        let reception = Reception::new(&self.config.identity, &progress, self.shared.registrar.clone());
+        self.config = startup::resolve_hosts(&self.config).await.map_err(StopReason::Failed)?;
+        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+        let gate = StartupGate::new(&self.config.identity, &progress, self.shared.registrar.clone());
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
-        let env = Env { tasks: self.shared.env.tasks.of_share(weight), ..self.shared.env.clone() };
-        let dispatch = self.shared.dispatch.served_by(&env.tasks);
-        let ports = Ports::open(&dispatch, self.shared.bind, &self.owner, &self.config, &reception, &env.clock)
-            .map_err(|error| Ended::Failed(error.reason()))?;
+        let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
+        let dispatch = self.shared.dispatch.with_tasks(&env.tasks);
+        let ports = BrokerPorts::open(&dispatch, self.shared.bind, &self.owner, &self.config, &gate, &env.clock)
+            .map_err(|error| StopReason::Failed(error.reason()))?;
         let ha = match self.ha_listener() {
             Ok(listener) => listener,
             Err(error) => {
                 ports.close().await;
-                return Err(Ended::Failed(error.reason()));
+                return Err(StopReason::Failed(error.reason()));
             }
         };
-        self.find_master();
+        self.update_upstream();
         let (members, known_members) = watch::channel(None);
-        let escapes = escape::start(|| self.shared.ways(), &self.config, &self.tasks, &self.owner);
-        let (listener, local_links, mut member_life) = MemberLife::take(&self.shared.members, &self.config, ha);
-        let links = Links {
+        let escapes = escape::start(|| self.shared.escape_context(), &self.config, &self.tasks, &self.owner);
+        let (listener, local_links, mut dledger_member) = DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha);
+        let links = PeerChannels {
             listener,
             client: self.shared.client.clone(),
             upstream: Arc::clone(&self.upstream),
             members: known_members,
             escapes,
             name_servers: self.shared.registrar.name_servers(),
-            envelopes: self.shared.members.envelopes(),
+            envelopes: self.shared.dledger_transport.envelopes(),
             local_links,
         };
-        let mut started = match start_broker(&env, &self.owner, (&self.config, &self.others), &progress, links).await {
+        let mut started = match start_broker(&env, &self.owner, (&self.config, &self.other_roots), &progress, links).await {
             Ok(started) => started,
             Err(reason) => {
                 ports.close().await;
-                return Err(Ended::Failed(reason));
+                return Err(StopReason::Failed(reason));
             }
         };
-        started.looks_for_others &= self.shared.knows_names();
+        started.checks_for_replicas &= self.shared.is_namesrv_warm();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
-            end(&started.links).await;
-            return Err(Ended::Asked);
+            stop_links(&started.replication_tasks).await;
+            return Err(StopReason::Requested);
         }
-        if let Some(member_life) = &mut member_life {
-            member_life.came(&self.owner, &started).await;
+        if let Some(dledger_member) = &mut dledger_member {
+            dledger_member.register(&self.owner, &started).await;
         }
-        let joining = waits_for(&started);
-        if let Err(reason) = self.appear(&started, &reception, joining.is_none()).await {
+        let joining = pre_online_reason(&started);
+        if let Err(reason) = self.open_to_clients(&started, &gate, joining.is_none()).await {
             let unregistered = self.shared.registrar.remove(&self.config.identity);
             tokio::join!(ports.close(), started.handle.stop(), unregistered);
-            leave(&started, member_life.as_ref()).await;
-            return Err(Ended::Failed(reason));
+            stop_replication(&started, dledger_member.as_ref()).await;
+            return Err(StopReason::Failed(reason));
         }
         let serving = Serving {
             handle: started.handle.clone(),
             admission: Arc::clone(ports.admission()),
             ports: ports.counters(),
-            took: self.now().saturating_sub(began),
+            took: self.now().saturating_sub(started_at),
             recovered: progress.records(),
             messages: started.messages,
             joining,
-            apart: others_named(&self.config.identity, &started, &self.shared.registrar),
+            apart: peer_check_reason(&self.config.identity, &started, &self.shared.registrar),
         };
         let Serving { messages, recovered, .. } = serving;
         let (took_ms, joins) = (serving.took.as_millis(), serving.joining.is_some());
         tracing::info!(broker = %self.owner, messages, recovered, took_ms, joins, "broker started");
         // A slave whose master is known is ready only when it has caught up.
-        self.find_master();
+        self.update_upstream();
         self.state.send_replace(State::Serving(serving));
         // Without acting slaves those of this process come by themselves, also to a master that waits for them.
         let is_offered = !joins || !self.config.group.acting_master;
-        self.shared.masters.came(&self.config, self.shared.bind, &started.local_link, is_offered);
-        Ok(Running { started, ports, members, member_life })
+        self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_offered);
+        Ok(RunningBroker { started, ports, members, dledger_member })
     }
 
     /// Clients may find it. One whose place another master had opens when it has the place: nobody is to send to it before.
-    async fn appear(&mut self, started: &Started, reception: &Reception, online: bool) -> Result<(), String> {
-        let waits = std::mem::take(&mut self.refused);
-        if waits == 0 {
-            reception.open(started.handle.clone());
+    async fn open_to_clients(&mut self, started: &StartedBroker, gate: &StartupGate, online: bool) -> Result<(), String> {
+        let previous_refusals = std::mem::take(&mut self.duplicate_refusals);
+        if previous_refusals == 0 {
+            gate.open(started.handle.clone());
         }
         let registration = registration(&self.config, started, online);
         if online {
@@ -330,40 +330,40 @@ impl Living {
         } else if self.config.group.acting_master {
             self.shared.registrar.update(registration).await;
         }
-        if let Some(reason) = self.second(waits) {
+        if let Some(reason) = self.duplicate_master_error(previous_refusals) {
             return Err(reason);
         }
-        if waits > 0 {
-            reception.open(started.handle.clone());
+        if previous_refusals > 0 {
+            gate.open(started.handle.clone());
         }
         Ok(())
     }
 
     /// Until it ends by itself or is asked to; everything is taken down then.
-    async fn serve(&mut self, running: Running) -> Ended {
-        let Running { mut started, ports, members, mut member_life } = running;
-        let (mut told, mut beside) = (self.shared.registrar.masters(), self.shared.masters.changes());
+    async fn serve(&mut self, running: RunningBroker) -> StopReason {
+        let RunningBroker { mut started, ports, members, mut dledger_member } = running;
+        let (mut reported_masters, mut local_masters) = (self.shared.registrar.masters(), self.shared.masters.subscribe());
         let mut found = self.upstream.subscribe();
         let mut groups = self.shared.registrar.members();
-        let mut seconds = self.shared.registrar.seconds();
-        let mut local_links = self.shared.members.local_links();
+        let mut duplicates = self.shared.registrar.duplicate_masters();
+        let mut local_links = self.shared.dledger_transport.local_links();
         // What has changed while the broker started.
-        started.raft.mark_changed();
-        started.follows.mark_changed();
+        started.raft_status.mark_changed();
+        started.is_following.mark_changed();
         local_links.mark_changed();
         let mut online = self.is_online();
-        self.find_master();
+        self.update_upstream();
         let failed = loop {
             tokio::select! {
                 biased;
                 () = self.tasks.cancelled() => break None,
-                ended = &mut started.ended => break Some(
-                    failure(ended).unwrap_or_else(|| "it stopped although nobody asked it to".to_owned())
+                ended = &mut started.join_handle => break Some(
+                    failure_reason(ended).unwrap_or_else(|| "it stopped although nobody asked it to".to_owned())
                 ),
-                Ok(()) = started.announcements.changed() => {
-                    if let Some(member_life) = &mut member_life {
-                        let config = Arc::clone(&started.announcements.borrow().config);
-                        member_life.meet(&self.shared.env, &config).await;
+                Ok(()) = started.registrations.changed() => {
+                    if let Some(member_life) = &mut dledger_member {
+                        let config = Arc::clone(&started.registrations.borrow().config);
+                        member_life.update_peers(&self.shared.env, &config).await;
                     }
                     // A member of a DLedger group that has no role yet is not registered (Java: `DLedgerRoleChangeHandler`).
                     if online || self.config.group.acting_master {
@@ -371,84 +371,84 @@ impl Living {
                     }
                 }
                 Ok(()) = started.presence.changed() => match online {
-                    true => self.show_apart(&started),
-                    false => online = self.join(&started).await,
+                    true => self.publish_divergence(&started),
+                    false => online = self.try_go_online(&started).await,
                 },
-                Ok(()) = started.raft.changed(), if member_life.is_some() => {
-                    self.raft_status.send_replace(Some(started.raft.clone()));
+                Ok(()) = started.raft_status.changed(), if dledger_member.is_some() => {
+                    self.raft_status.send_replace(Some(started.raft_status.clone()));
                     match online {
                         // It stays registered, and says what it waits for.
-                        true => self.show(waits_for(&started)),
-                        false => online = self.join(&started).await,
+                        true => self.publish_pre_online_reason(pre_online_reason(&started)),
+                        false => online = self.try_go_online(&started).await,
                     }
                 }
                 Ok(()) = local_links.changed() => {
-                    if let Some(member_life) = &member_life {
-                        member_life.find_others();
+                    if let Some(member_life) = &dledger_member {
+                        member_life.refresh_local_links();
                     }
                 }
                 Ok(()) = groups.changed() => {
                     let known = groups.borrow_and_update().get(&self.config.identity).cloned();
-                    inform(&members, known);
+                    publish_members(&members, known);
                 }
-                Ok(()) = started.follows.changed(), if self.config.role == config::Role::Slave && !self.config.is_elected() => {
-                    let found = *started.follows.borrow_and_update();
+                Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.is_elected() => {
+                    let found = *started.is_following.borrow_and_update();
                     self.shared.registrar.seek_master(&self.config.identity, !found).await;
                 }
-                Ok(()) = seconds.changed() => if let Some(reason) = self.second(0) {
+                Ok(()) = duplicates.changed() => if let Some(reason) = self.duplicate_master_error(0) {
                     break Some(reason);
                 },
-                Ok(()) = told.changed() => self.find_master(),
-                Ok(()) = beside.changed() => self.find_master(),
+                Ok(()) = reported_masters.changed() => self.update_upstream(),
+                Ok(()) = local_masters.changed() => self.update_upstream(),
                 // By the broker, when a master has spoken to it.
-                Ok(()) = found.changed() => self.find_master(),
+                Ok(()) = found.changed() => self.update_upstream(),
             }
         };
         self.keep_settings(&started);
-        let left = leave(&started, member_life.as_ref());
-        match self.take_down(failed, &started, ports, left).await {
-            Ended::Asked => self.stopped(failure(started.ended.await)),
+        let left = stop_replication(&started, dledger_member.as_ref());
+        match self.shut_down(failed, &started, ports, left).await {
+            StopReason::Requested => self.log_stopped(failure_reason(started.join_handle.await)),
             failed => failed,
         }
     }
 
     /// Why it may not serve, if a NameServer has found another master of its name; that was so `before` times in a row. A DLedger group settles by
     /// itself who leads.
-    fn second(&mut self, before: u32) -> Option<String> {
-        let seconds = self.shared.registrar.seconds();
-        let second = seconds.borrow().get(&self.config.identity).cloned();
-        let Second { reason, has_less } = second.filter(|_| !self.config.is_elected())?;
-        self.refused = if has_less { SECOND_STARTS } else { before + 1 };
+    fn duplicate_master_error(&mut self, before: u32) -> Option<String> {
+        let duplicates = self.shared.registrar.duplicate_masters();
+        let duplicate = duplicates.borrow().get(&self.config.identity).cloned();
+        let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.is_elected())?;
+        self.duplicate_refusals = if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { before + 1 };
         Some(reason)
     }
 
-    fn stopped(&self, failure: Option<String>) -> Ended {
-        match failure {
+    fn log_stopped(&self, failure_reason: Option<String>) -> StopReason {
+        match failure_reason {
             None => {
                 tracing::info!(broker = %self.owner, "broker stopped");
-                Ended::Asked
+                StopReason::Requested
             }
             Some(reason) => {
                 tracing::error!(broker = %self.owner, reason, "broker stopped, and not everything of it was saved");
-                Ended::Unsaved(reason)
+                StopReason::Unsaved(reason)
             }
         }
     }
 
     /// Should it start again, what was changed while it ran stays in force.
-    fn keep_settings(&mut self, started: &Started) {
-        self.config = Arc::clone(&started.announcements.borrow().config);
+    fn keep_settings(&mut self, started: &StartedBroker) {
+        self.config = Arc::clone(&started.registrations.borrow().config);
     }
 
     /// It serves nobody any more.
-    async fn take_down(
+    async fn shut_down(
         &self,
         failed: Option<String>,
-        started: &Started,
-        ports: Ports,
-        leave: impl Future<Output = ()>,
-    ) -> Ended {
-        self.shared.masters.ended(&self.config);
+        started: &StartedBroker,
+        ports: BrokerPorts,
+        stop_replication: impl Future<Output = ()>,
+    ) -> StopReason {
+        self.shared.masters.unregister(&self.config);
         self.raft_status.send_replace(None);
         self.state.send_replace(match &failed {
             None => State::Stopping,
@@ -460,39 +460,39 @@ impl Living {
                 self.shared.registrar.remove(&self.config.identity).await;
                 // Closing begins before stopping: what is accepted is answered, nothing new is read.
                 tokio::join!(ports.close(), started.handle.stop());
-                leave.await;
-                Ended::Asked
+                stop_replication.await;
+                StopReason::Requested
             }
             Some(reason) => {
                 // At once, not after the NameServers: clients must not wait for one that does not answer.
-                tokio::join!(ports.close(), self.shared.registrar.remove(&self.config.identity), leave);
-                Ended::Failed(reason)
+                tokio::join!(ports.close(), self.shared.registrar.remove(&self.config.identity), stop_replication);
+                StopReason::Failed(reason)
             }
         }
     }
 
     /// The broker has joined its group, or waits for something else now; returns whether it has joined.
-    async fn join(&self, started: &Started) -> bool {
-        let joining = waits_for(started);
+    async fn try_go_online(&self, started: &StartedBroker) -> bool {
+        let joining = pre_online_reason(started);
         let online = joining.is_none();
         if online {
             tracing::info!(broker = %self.owner, "joined its group");
             self.shared.registrar.update(registration(&self.config, started, online)).await;
-            self.shared.masters.came(&self.config, self.shared.bind, &started.local_link, online);
+            self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, online);
         }
-        self.show(joining);
+        self.publish_pre_online_reason(joining);
         online
     }
 
     /// That its log and another one's differ, or no more.
-    fn show_apart(&self, started: &Started) {
-        let apart = match &*started.presence.borrow() {
-            Presence::Apart { reason } => Some(Arc::from(reason.as_str())),
-            Presence::Joining { .. } | Presence::Online => None,
+    fn publish_divergence(&self, started: &StartedBroker) {
+        let divergence = match &*started.presence.borrow() {
+            Presence::Diverged { reason } => Some(Arc::from(reason.as_str())),
+            Presence::PreOnline { .. } | Presence::Online => None,
         };
         self.state.send_if_modified(|state| match state {
-            State::Serving(serving) if serving.apart != apart => {
-                serving.apart = apart;
+            State::Serving(serving) if serving.apart != divergence => {
+                serving.apart = divergence;
                 true
             }
             _ => false,
@@ -500,7 +500,7 @@ impl Living {
     }
 
     /// What it waits for, or nothing.
-    fn show(&self, joining: Option<Arc<str>>) {
+    fn publish_pre_online_reason(&self, joining: Option<Arc<str>>) {
         self.state.send_if_modified(|state| match state {
             State::Serving(serving) if serving.joining != joining => {
                 serving.joining = joining;
@@ -515,15 +515,15 @@ impl Living {
     }
 
     /// Tells the broker when there is news of its master.
-    fn find_master(&mut self) {
-        let beside = self.shared.masters.beside(&self.config);
-        let told = self.shared.registrar.masters().borrow().get(&self.config.identity).cloned();
+    fn update_upstream(&mut self) {
+        let local_master = self.shared.masters.master_of(&self.config);
+        let reported_master = self.shared.registrar.masters().borrow().get(&self.config.identity).cloned();
         // In a group whose slaves act as master the master speaks itself; what NameServers repeat is older than that.
-        let is_news = told != self.told || !self.config.group.acting_master;
-        self.told.clone_from(&told);
-        let news = told.filter(|_| is_news);
+        let is_new = reported_master != self.reported_master || !self.config.group.acting_master;
+        self.reported_master.clone_from(&reported_master);
+        let new_report = reported_master.filter(|_| is_new);
         self.upstream.send_if_modified(|known| {
-            let found = masters::upstream(&self.config, beside.as_ref(), news, known.clone());
+            let found = masters::upstream(&self.config, local_master.as_ref(), new_report, known.clone());
             let changed = found != *known;
             *known = found;
             changed
@@ -545,7 +545,7 @@ impl Living {
 }
 
 /// What went wrong with a broker that has ended.
-fn failure(ended: Result<Result<Exit, Panicked>, JoinError>) -> Option<String> {
+fn failure_reason(ended: Result<Result<Exit, Panicked>, JoinError>) -> Option<String> {
     match ended {
         Ok(Ok(Exit::Stopped)) => None,
         Ok(Ok(Exit::Failed(reason))) => Some(reason),
@@ -555,21 +555,21 @@ fn failure(ended: Result<Result<Exit, Panicked>, JoinError>) -> Option<String> {
 }
 
 /// The broker has ended: its links do, and then the other members of its DLedger group hear of it.
-async fn leave(started: &Started, member_life: Option<&MemberLife>) {
-    end(&started.links).await;
-    if let Some(member_life) = member_life {
-        member_life.ended().await;
+async fn stop_replication(started: &StartedBroker, dledger_member: Option<&DledgerMember>) {
+    stop_links(&started.replication_tasks).await;
+    if let Some(dledger_member) = dledger_member {
+        dledger_member.unregister().await;
     }
 }
 
 /// Ends a broker's links; its port for the log is free then.
-async fn end(links: &Tasks) {
+async fn stop_links(links: &Tasks) {
     links.cancel();
     links.ended().await;
 }
 
 /// Wakes the broker only when there is something new.
-fn inform(members: &watch::Sender<Option<Members>>, known: Option<Members>) {
+fn publish_members(members: &watch::Sender<Option<Members>>, known: Option<Members>) {
     members.send_if_modified(|members| {
         let changed = *members != known;
         *members = known;
@@ -578,9 +578,9 @@ fn inform(members: &watch::Sender<Option<Members>>, known: Option<Members>) {
 }
 
 /// What a broker waits for before it takes part in its group; `None` when it does.
-fn waits_for(started: &Started) -> Option<Arc<str>> {
+fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
     match &*started.presence.borrow() {
-        Presence::Joining { waits_for } => Some(waits_for.as_str().into()),
-        Presence::Online | Presence::Apart { .. } => group_member::waits_for(started.raft.borrow().as_ref()),
+        Presence::PreOnline { waits_for: pre_online_reason } => Some(pre_online_reason.as_str().into()),
+        Presence::Online | Presence::Diverged { .. } => group_member::pre_online_reason(started.raft_status.borrow().as_ref()),
     }
 }

@@ -38,39 +38,39 @@ use crate::protocol::ids::BrokerIdentity;
 
 use super::error::Error;
 use super::process::fd_budget;
-use super::process::shutdown_deadline::{Action, Patience};
+use super::process::shutdown_deadline::{Action, ShutdownDeadline};
 use super::shared::Shared;
-use lifecycle::{FirstFailure, Life};
+use lifecycle::{FirstFailurePolicy, LifecycleHandle};
 use status::{BrokerStatus, State};
-use store_dirs::roots;
+use store_dirs::store_roots;
 
 /// How long a start waits for brokers that join their groups.
-const JOIN_PATIENCE: Duration = Duration::from_secs(5);
+const PRE_ONLINE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a stop looks whether it still gets somewhere.
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Others who take requests: the container itself and its NameServer.
-const OTHERS: usize = 2;
+const NON_BROKER_SERVICES: usize = 2;
 
 /// The brokers of a container. Cloning is cheap; clones are the same.
 #[derive(Clone)]
 pub struct Supervisor {
     shared: Arc<Shared>,
     config: Arc<Config>,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<BrokerTable>>,
 }
 
 #[derive(Default)]
-struct Table {
-    members: BTreeMap<BrokerIdentity, Member>,
+struct BrokerTable {
+    brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
     /// Nothing is added any more.
     stopping: bool,
 }
 
-struct Member {
+struct BrokerEntry {
     config: Arc<config::Broker>,
-    life: Life,
+    lifecycle: LifecycleHandle,
 }
 
 impl Supervisor {
@@ -83,23 +83,23 @@ impl Supervisor {
         let mut table = self.table();
         for broker in &self.config.brokers {
             let others = self.config.brokers.iter().filter(|other| other.identity != broker.identity);
-            self.begin(&mut table, broker.clone(), FirstFailure::Retry, roots(others));
+            self.spawn_broker(&mut table, broker.clone(), FirstFailurePolicy::Retry, store_roots(others));
         }
     }
 
     /// Waits until every broker has served or failed once; one that joins its group counts as started after 5 s.
-    pub(super) async fn settled(&self) {
-        let lives: Vec<Life> = self.table().members.values().map(|member| member.life.clone()).collect();
-        for life in &lives {
-            life.settled().await;
+    pub(super) async fn wait_first_start(&self) {
+        let lifecycles: Vec<LifecycleHandle> = self.table().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
+        for lifecycle in &lifecycles {
+            lifecycle.wait_first_start().await;
         }
         // Most join within moments, and a table that says so is worth the wait.
         let joined = async {
-            for life in &lives {
-                life.joined().await;
+            for lifecycle in &lifecycles {
+                lifecycle.wait_online().await;
             }
         };
-        let _late = tokio::time::timeout(JOIN_PATIENCE, joined).await;
+        let _late = tokio::time::timeout(PRE_ONLINE_TIMEOUT, joined).await;
     }
 
     /// Adds one broker and returns when it serves. When it does not, nothing of it is left.
@@ -108,23 +108,23 @@ impl Supervisor {
     /// It clashes with what is here, or did not start.
     pub async fn add(&self, broker: config::Broker) -> Result<BrokerIdentity, Error> {
         let identity = broker.identity.clone();
-        let life = {
+        let lifecycle = {
             let mut table = self.table();
             if table.stopping {
                 return Err(Error::Stopping);
             }
-            if table.members.contains_key(&identity) {
+            if table.brokers.contains_key(&identity) {
                 return Err(Error::AlreadyAdded(identity));
             }
-            let running = table.members.values().map(|member| &*member.config);
+            let running = table.brokers.values().map(|entry| &*entry.config);
             self.config.check_neighbours(running, &broker).map_err(Error::Config)?;
-            let others = roots(table.members.values().map(|member| &*member.config));
-            self.begin(&mut table, broker, FirstFailure::GiveUp, others)
+            let others = store_roots(table.brokers.values().map(|entry| &*entry.config));
+            self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, others)
         };
-        match life.settled().await {
+        match lifecycle.wait_first_start().await {
             State::Failed { reason, .. } => {
-                life.stop().await;
-                self.forget(&identity, &life);
+                lifecycle.stop().await;
+                self.remove_entry(&identity, &lifecycle);
                 Err(Error::NotStarted(reason.to_string()))
             }
             State::Stopping | State::Stopped => Err(Error::RemovedMeanwhile(identity)),
@@ -137,53 +137,53 @@ impl Supervisor {
     /// # Errors
     /// There is no such broker.
     pub async fn remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
-        self.remove_meant(identity).await.map(drop)
+        self.remove_matching(identity).await.map(drop)
     }
 
     /// The same of the broker that an operator means; returns which that was.
-    pub(super) async fn remove_meant(&self, wanted: &BrokerIdentity) -> Result<BrokerStatus, Error> {
-        let removed = display_name::meant(wanted, self.brokers())?;
+    pub(super) async fn remove_matching(&self, wanted: &BrokerIdentity) -> Result<BrokerStatus, Error> {
+        let removed = display_name::find_for_removal(wanted, self.brokers())?;
         self.remove_one(&removed.identity).await?;
         Ok(removed)
     }
 
     async fn remove_one(&self, identity: &BrokerIdentity) -> Result<(), Error> {
-        let life = self.table().members.get(identity).map(|member| member.life.clone()).ok_or(Error::NotExist)?;
-        life.stop().await;
-        self.forget(identity, &life);
+        let lifecycle = self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
+        lifecycle.stop().await;
+        self.remove_entry(identity, &lifecycle);
         Ok(())
     }
 
     /// Takes a life that has ended out of the table; another one may have begun under its identity.
-    fn forget(&self, identity: &BrokerIdentity, life: &Life) {
+    fn remove_entry(&self, identity: &BrokerIdentity, lifecycle: &LifecycleHandle) {
         let mut table = self.table();
-        if table.members.get(identity).is_some_and(|member| member.life.is(life)) {
-            table.members.remove(identity);
+        if table.brokers.get(identity).is_some_and(|entry| entry.lifecycle.is_same(lifecycle)) {
+            table.brokers.remove(identity);
         }
     }
 
     /// Stops all brokers, at the same time, each in order; nothing is added any more. A broker that is still opening its store
     /// when patience is over is left to the end of the process, which recovery stands like any crash. Returns what was not saved.
     pub(super) async fn stop_all(&self) -> Vec<String> {
-        let lives: Vec<Life> = {
+        let lifecycles: Vec<LifecycleHandle> = {
             let mut table = self.table();
             table.stopping = true;
-            table.members.values().map(|member| member.life.clone()).collect()
+            table.brokers.values().map(|entry| entry.lifecycle.clone()).collect()
         };
-        for life in &lives {
-            life.ask_to_stop();
+        for lifecycle in &lifecycles {
+            lifecycle.request_stop();
         }
         let all = async {
-            for life in &lives {
-                life.stop().await;
+            for lifecycle in &lifecycles {
+                lifecycle.stop().await;
             }
         };
-        let began = self.now();
+        let started_at = self.now();
         tokio::select! {
             () = all => {}
-            () = self.lose_patience(began) => {}
+            () = self.wait_for_deadline(started_at) => {}
         }
-        let waited = self.now().saturating_sub(began);
+        let waited = self.now().saturating_sub(started_at);
         let unsaved = |broker: BrokerStatus| match broker.state {
             State::Stopped => None,
             State::Failed { reason, .. } => Some(format!("{}: {reason}", broker.identity)),
@@ -199,17 +199,17 @@ impl Supervisor {
     }
 
     /// Ends when it is no use to wait longer for brokers that stop.
-    async fn lose_patience(&self, began: Duration) {
+    async fn wait_for_deadline(&self, started_at: Duration) {
         let Env { clock, pool, .. } = &self.shared.env;
-        let mut patience = Patience::begin(began, pool.ended());
+        let mut deadline = ShutdownDeadline::new(started_at, pool.completed_jobs());
         loop {
-            tokio::time::sleep(LOOK_PERIOD).await;
-            let mut left = self.brokers();
-            left.retain(|broker| matches!(broker.state, State::Serving(_) | State::Stopping));
-            match patience.look(clock.monotonic(), pool.ended(), !left.is_empty()) {
+            tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
+            let mut remaining = self.brokers();
+            remaining.retain(|broker| matches!(broker.state, State::Serving(_) | State::Stopping));
+            match deadline.check(clock.monotonic(), pool.completed_jobs(), !remaining.is_empty()) {
                 Action::Wait => {}
-                Action::Tell => {
-                    let brokers = left.iter().map(BrokerStatus::title).collect::<Vec<_>>().join(", ");
+                Action::Warn => {
+                    let brokers = remaining.iter().map(BrokerStatus::display_name).collect::<Vec<_>>().join(", ");
                     tracing::warn!(brokers, "still being saved: whoever stops this process should not kill it yet");
                 }
                 Action::GiveUp => return,
@@ -225,43 +225,43 @@ impl Supervisor {
     /// Every broker with what it is doing, in the order of identities.
     #[must_use]
     pub fn brokers(&self) -> Vec<BrokerStatus> {
-        let status = |member: &Member| BrokerStatus {
-            identity: member.config.identity.clone(),
-            role: member.config.role,
-            address: std::net::SocketAddr::new(member.config.addresses.client, member.config.ports.main),
-            endpoint: member.config.client_endpoint(),
-            store: member.config.store.root.clone(),
-            state: member.life.state(),
-            restarts: member.life.restarts(),
-            upstream: member.life.upstream(),
-            group: member.config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
-            member: display_name::member(&member.config),
-            standing: member.life.raft_status(),
+        let status = |entry: &BrokerEntry| BrokerStatus {
+            identity: entry.config.identity.clone(),
+            role: entry.config.role,
+            address: std::net::SocketAddr::new(entry.config.addresses.client, entry.config.ports.main),
+            endpoint: entry.config.client_endpoint(),
+            store: entry.config.store.root.clone(),
+            state: entry.lifecycle.state(),
+            restarts: entry.lifecycle.restarts(),
+            upstream: entry.lifecycle.upstream(),
+            group: entry.config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
+            member: display_name::member(&entry.config),
+            standing: entry.lifecycle.raft_status(),
         };
-        self.table().members.values().map(status).collect()
+        self.table().brokers.values().map(status).collect()
     }
 
-    fn begin(&self, table: &mut Table, mut broker: config::Broker, first: FirstFailure, others: Vec<PathBuf>) -> Life {
-        broker.limits.open_files = self.share_out(self.config.brokers.len().max(table.members.len() + 1));
+    fn spawn_broker(&self, table: &mut BrokerTable, mut broker: config::Broker, policy: FirstFailurePolicy, others: Vec<PathBuf>) -> LifecycleHandle {
+        broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
-        let life = Life::begin(&self.shared, &config, first, others);
-        let member = Member { config: Arc::clone(&config), life: life.clone() };
-        let before = table.members.insert(config.identity.clone(), member);
+        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, others);
+        let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
+        let before = table.brokers.insert(config.identity.clone(), entry);
         assert!(before.is_none(), "{} is added once", config.identity);
-        life
+        lifecycle
     }
 
     /// Shares out what the process has between so many brokers; returns how many files the store of one may keep open.
-    fn share_out(&self, brokers: usize) -> usize {
+    fn allocate_resources(&self, brokers: usize) -> usize {
         let connections = self.config.container.limits.connections;
-        let descriptors = fd_budget::share_out(fd_budget::limit(), brokers, connections);
+        let descriptors = fd_budget::allocate(fd_budget::limit(), brokers, connections);
         let transport = self.shared.dispatch.transport();
-        transport.allow(descriptors.connections);
-        transport.share_out((brokers + OTHERS) * Lane::ALL.len());
+        transport.set_connection_limit(descriptors.connections);
+        transport.set_lane_count((brokers + NON_BROKER_SERVICES) * Lane::ALL.len());
         descriptors.store_files
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, BrokerTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::broker;
 use crate::config;
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LaneLimits, Opened};
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LaneLimits, OpenPort};
 use crate::env::Clock;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -27,49 +27,49 @@ use crate::protocol::requests::Port;
 use crate::remoting::{Connection, Counters, Request, Service};
 use crate::store::Progress;
 
-use super::status::recovery;
+use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
 
 /// The service of a broker's ports.
-pub(crate) struct Reception {
+pub(crate) struct StartupGate {
     identity: BrokerIdentity,
     progress: Arc<Progress>,
-    behind: OnceLock<broker::Handle>,
+    broker: OnceLock<broker::Handle>,
     /// Asks who is in the group.
     registrar: Registrar,
 }
 
-impl Reception {
-    pub(crate) fn new(identity: &BrokerIdentity, progress: &Arc<Progress>, registrar: Registrar) -> Arc<Reception> {
-        Arc::new(Reception {
+impl StartupGate {
+    pub(crate) fn new(identity: &BrokerIdentity, progress: &Arc<Progress>, registrar: Registrar) -> Arc<StartupGate> {
+        Arc::new(StartupGate {
             identity: identity.clone(),
             progress: Arc::clone(progress),
-            behind: OnceLock::new(),
+            broker: OnceLock::new(),
             registrar,
         })
     }
 
     /// From now on requests go to the broker.
     pub(crate) fn open(&self, handle: broker::Handle) {
-        let opened = self.behind.set(handle).is_ok();
+        let opened = self.broker.set(handle).is_ok();
         assert!(opened, "a reception opens once");
     }
 }
 
-impl Service for Reception {
+impl Service for StartupGate {
     fn request(&self, request: Request) {
         if request.command.code == request::NOTIFY_MIN_BROKER_ID_CHANGE {
             self.registrar.ask_members(&self.identity);
-            return request.reply.answer(Command { code: response::SUCCESS, ..Command::default() });
+            return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
         }
-        match self.behind.get() {
+        match self.broker.get() {
             Some(handle) => handle.request(request),
-            None => request.reply.answer(Command {
+            None => request.reply.respond(Command {
                 code: response::SYSTEM_BUSY,
                 remark: Some(format!(
                     "broker {} is starting ({}), try another one or later",
                     self.identity,
-                    recovery(&self.progress)
+                    describe_recovery(&self.progress)
                 )),
                 ..Command::default()
             }),
@@ -77,37 +77,37 @@ impl Service for Reception {
     }
 
     fn closed(&self, connection: &Connection) {
-        if let Some(handle) = self.behind.get() {
+        if let Some(handle) = self.broker.get() {
             handle.closed(connection);
         }
     }
 }
 
 /// The open ports of one broker.
-pub(crate) struct Ports {
-    main: Opened,
-    fast: Opened,
+pub(crate) struct BrokerPorts {
+    main: OpenPort,
+    fast: OpenPort,
     admission: Arc<Admission>,
 }
 
-impl Ports {
+impl BrokerPorts {
     /// Takes both ports or none.
     pub(crate) fn open(
         dispatch: &Dispatch,
         bind: std::net::IpAddr,
         owner: &Arc<str>,
         config: &config::Broker,
-        reception: &Arc<Reception>,
+        gate: &Arc<StartupGate>,
         clock: &Arc<dyn Clock>,
-    ) -> Result<Ports, dispatch::Error> {
-        let admission = Admission::new(Port::Broker, limits(config), Arc::clone(clock));
+    ) -> Result<BrokerPorts, dispatch::Error> {
+        let admission = Admission::new(Port::Broker, admission_limits(config), Arc::clone(clock));
         let open = |port| {
-            let service = Arc::clone(reception) as Arc<dyn Service>;
+            let service = Arc::clone(gate) as Arc<dyn Service>;
             dispatch.open(owner, SocketAddr::new(bind, port), Some(&admission), service)
         };
         let main = open(config.ports.main)?;
         let fast = open(config.ports.fast)?;
-        Ok(Ports { main, fast, admission })
+        Ok(BrokerPorts { main, fast, admission })
     }
 
     pub(crate) fn admission(&self) -> &Arc<Admission> {
@@ -126,7 +126,7 @@ impl Ports {
 
 /// `[broker.limits]` by lane: half of the bytes for sends, a quarter each for fetches and the rest. Held long polls do not
 /// count as requests that wait for work, so the fetch lane has Java's own limit (`pullThreadPoolQueueCapacity`).
-fn limits(config: &config::Broker) -> AdmissionLimits {
+fn admission_limits(config: &config::Broker) -> AdmissionLimits {
     let requests = config.limits.inflight_requests;
     let bytes = config.limits.inflight_bytes;
     AdmissionLimits {

@@ -11,17 +11,17 @@
 use std::time::Duration;
 
 /// Pause after the first failure.
-pub const PAUSE_MIN: Duration = Duration::from_secs(1);
+pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// Longest pause.
-pub const PAUSE_MAX: Duration = Duration::from_secs(60);
+pub const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// A broker that served this long was well; its next failure is a first one.
-pub const HEALTHY: Duration = Duration::from_secs(60);
+pub const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
 
 /// What is remembered of one broker. Times are monotonic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Restart {
+pub struct RestartBackoff {
     failures: u32,
     serving_since: Option<Duration>,
 }
@@ -30,7 +30,7 @@ pub struct Restart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// It serves.
-    Serves,
+    Started,
     /// It did not start, or ended by itself.
     Failed,
 }
@@ -39,27 +39,27 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Nothing.
-    Watch,
+    None,
     /// Start it again at this time.
     StartAt(Duration),
 }
 
-impl Restart {
+impl RestartBackoff {
     /// Applies one event.
     pub fn apply(&mut self, now: Duration, event: Event) -> Action {
         match event {
-            Event::Serves => {
+            Event::Started => {
                 self.serving_since = Some(now);
-                Action::Watch
+                Action::None
             }
             Event::Failed => {
                 let served = self.serving_since.take().map(|since| now.saturating_sub(since));
-                if served.is_some_and(|served| served >= HEALTHY) {
+                if served.is_some_and(|served| served >= HEALTHY_UPTIME) {
                     self.failures = 0;
                 }
-                let pause = PAUSE_MIN.saturating_mul(1 << self.failures.min(6)).min(PAUSE_MAX);
+                let delay = BACKOFF_MIN.saturating_mul(1 << self.failures.min(6)).min(BACKOFF_MAX);
                 self.failures = self.failures.saturating_add(1);
-                Action::StartAt(now + pause)
+                Action::StartAt(now + delay)
             }
         }
     }
@@ -71,32 +71,32 @@ mod tests {
 
     /// Applies events at seconds and compares the pauses, in seconds, that failures brought.
     fn check(events: &[(u64, Event)], expected: &[u64]) {
-        let mut restart = Restart::default();
-        let mut pauses = Vec::new();
+        let mut restart = RestartBackoff::default();
+        let mut delays = Vec::new();
         for &(second, event) in events {
             let now = Duration::from_secs(second);
             if let Action::StartAt(at) = restart.apply(now, event) {
-                pauses.push((at - now).as_secs());
+                delays.push((at - now).as_secs());
             }
         }
-        assert_eq!(pauses, expected);
+        assert_eq!(delays, expected);
     }
 
     #[test]
-    fn pauses_grow_to_a_minute_and_stay_there() {
+    fn backoff_grows_to_one_minute() {
         check(&[(0, Event::Failed); 9], &[1, 2, 4, 8, 16, 32, 60, 60, 60]);
     }
 
     #[test]
-    fn a_healthy_time_forgives_and_a_short_one_does_not() {
-        use Event::{Failed, Serves};
-        check(&[(0, Failed), (1, Serves), (60, Failed)], &[1, 2]);
-        check(&[(0, Failed), (1, Failed), (3, Serves), (63, Failed)], &[1, 2, 1]);
+    fn only_a_healthy_uptime_resets_the_backoff() {
+        use Event::{Failed, Started};
+        check(&[(0, Failed), (1, Started), (60, Failed)], &[1, 2]);
+        check(&[(0, Failed), (1, Failed), (3, Started), (63, Failed)], &[1, 2, 1]);
     }
 
     #[test]
     fn only_the_last_run_counts_as_healthy() {
-        use Event::{Failed, Serves};
-        check(&[(0, Serves), (100, Failed), (101, Failed), (200, Failed)], &[1, 2, 4]);
+        use Event::{Failed, Started};
+        check(&[(0, Started), (100, Failed), (101, Failed), (200, Failed)], &[1, 2, 4]);
     }
 }

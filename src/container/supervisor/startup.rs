@@ -9,28 +9,28 @@ use std::sync::Arc;
 
 use tokio::net::lookup_host;
 
-use crate::broker::{self, Links, Started};
+use crate::broker::{self, PeerChannels, StartedBroker};
 use crate::config::{self, Addresses};
 use crate::env::{Env, TaskKind};
 use crate::store::Progress;
 
-use super::store_dirs::check_new;
+use super::store_dirs::check_empty_store;
 
 /// Starts the broker in a task of its own, so that a panic on the way is one of its failures and not its supervisor's.
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
-    (config, others): (&Arc<config::Broker>, &Arc<[PathBuf]>),
+    (config, other_roots): (&Arc<config::Broker>, &Arc<[PathBuf]>),
     progress: &Arc<Progress>,
-    links: Links,
-) -> Result<Started, String> {
-    let (config, others, progress, inner) = (Arc::clone(config), Arc::clone(others), Arc::clone(progress), env.clone());
+    links: PeerChannels,
+) -> Result<StartedBroker, String> {
+    let (config, other_roots, progress, task_env) = (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
     let task = async move {
-        let (looked, disk) = (Arc::clone(&config), Arc::clone(&inner.disk));
-        let share = inner.pool.share(1, 1);
-        let checked = share.run(move || check_new(&*disk, &looked, &others)).await;
+        let (checked_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
+        let share = task_env.pool.share(1, 1);
+        let checked = share.run(move || check_empty_store(&*disk, &checked_config, &other_roots)).await;
         checked.map_err(|full| full.to_string())?.map_err(|error| error.to_string())?;
-        broker::start(config, &inner, progress, links).await.map_err(|error| error.to_string())
+        broker::start(config, &task_env, progress, links).await.map_err(|error| error.to_string())
     };
     match env.tasks.spawn(TaskKind::BrokerStart, owner, task).await {
         Ok(Ok(started)) => started,
@@ -43,21 +43,21 @@ pub(super) async fn start_broker(
 ///
 /// # Errors
 /// Which name has none; the broker is started again later, as after any failure.
-pub(super) async fn resolved(broker: &Arc<config::Broker>) -> Result<Arc<config::Broker>, String> {
+pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>) -> Result<Arc<config::Broker>, String> {
     let Addresses { client, ha } = broker.addresses;
     let [client_name, ha_name] = broker.host_names();
     if client_name.is_none() && ha_name.is_none() {
         return Ok(Arc::clone(broker));
     }
-    let client = address("brokerIP1", client_name, client).await?;
-    let ha = address("brokerIP2", ha_name, ha).await?;
+    let client = resolve("brokerIP1", client_name, client).await?;
+    let ha = resolve("brokerIP2", ha_name, ha).await?;
     tracing::info!(broker = %broker.identity, %client, %ha, "host names looked up");
-    Ok(Arc::new(broker.at(Addresses { client, ha })))
+    Ok(Arc::new(broker.with_addresses(Addresses { client, ha })))
 }
 
 /// IPv4 goes first: older clients know nothing else.
-async fn address(key: &str, name: Option<&str>, given: IpAddr) -> Result<IpAddr, String> {
-    let Some(name) = name else { return Ok(given) };
+async fn resolve(key: &str, name: Option<&str>, configured: IpAddr) -> Result<IpAddr, String> {
+    let Some(name) = name else { return Ok(configured) };
     let found = lookup_host((name, 0)).await.map_err(|error| format!("{key} = {name} has no address: {error}"))?;
     let addresses = found.map(|address| address.ip());
     addresses.min_by_key(IpAddr::is_ipv6).ok_or_else(|| format!("{key} = {name} has no address"))
@@ -76,7 +76,7 @@ mod tests {
             Config::load(Path::new("container.toml"), text.as_bytes(), &crate::container::outside()).unwrap();
         let broker = Arc::new(config.brokers[0].clone());
         assert_eq!([broker.client_endpoint(), broker.ha_endpoint()], endpoints);
-        match (resolved(&broker).await, addresses) {
+        match (resolve_hosts(&broker).await, addresses) {
             (Ok(broker), Ok(expected)) => {
                 assert_eq!([broker.addresses.client, broker.addresses.ha].map(|ip| ip.to_string()), expected);
                 assert_eq!([broker.client_endpoint(), broker.ha_endpoint()], endpoints, "others are told the names");
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_are_told_names_and_messages_have_addresses() {
+    async fn endpoints_keep_host_names_and_messages_get_resolved_addresses() {
         check("brokerIP1 = \"10.0.0.1\"", ["10.0.0.1:7000", "10.0.0.1:7001"], Ok(["10.0.0.1"; 2])).await;
         check("brokerIP1 = \"localhost\"", ["localhost:7000", "localhost:7001"], Ok(["127.0.0.1"; 2])).await;
         let two = "brokerIP1 = \"localhost\"\nbrokerIP2 = \"10.0.0.2\"";

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::{self, Copying, Original, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, follower_id};
+use crate::broker::{self, CatchUpStatus, UpstreamStatus, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, follower_id};
 use crate::config::Role;
 use crate::dispatch::Admission;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -17,7 +17,7 @@ use crate::store::{Phase, Progress};
 use super::display_name;
 
 /// A broker that serves and does nothing for so long hangs: even an idle one looks around once a second.
-const HANGS_AFTER: Duration = Duration::from_secs(5);
+const HANG_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// One broker.
 #[derive(Clone)]
@@ -92,16 +92,16 @@ pub struct Serving {
 
 impl Serving {
     /// For how long it has answered nobody, if that is too long.
-    fn silence(&self, now: Duration) -> Option<Duration> {
-        Some(self.handle.stages().silent(now)).filter(|silence| *silence >= HANGS_AFTER)
+    fn stall_duration(&self, now: Duration) -> Option<Duration> {
+        Some(self.handle.stages().time_since_last_turn(now)).filter(|stall_duration| *stall_duration >= HANG_THRESHOLD)
     }
 }
 
 impl BrokerStatus {
     /// What people call it.
     #[must_use]
-    pub fn title(&self) -> String {
-        display_name::of(&self.identity, self.member)
+    pub fn display_name(&self) -> String {
+        display_name::format_name(&self.identity, self.member)
     }
 
     /// The id under which clients and `mqadmin clusterList` see it: of a member of a DLedger group that of its role.
@@ -123,8 +123,8 @@ impl BrokerStatus {
     pub fn detail(&self, now: Duration) -> String {
         match self.state.detail(now) {
             detail if detail.is_empty() => {
-                let copy = self.copying().map(|copying| self.copy_detail(&copying)).filter(|copy| !copy.is_empty());
-                self.replica().map(|replica| replica.to_string()).into_iter().chain(copy).collect::<Vec<_>>().join("; ")
+                let replication = self.replication_progress().map(|copying| self.replication_detail(&copying)).filter(|replication| !replication.is_empty());
+                self.replica().map(|replica| replica.to_string()).into_iter().chain(replication).collect::<Vec<_>>().join("; ")
             }
             detail => detail,
         }
@@ -134,15 +134,15 @@ impl BrokerStatus {
     /// whether another broker may be stopped now, or its disk replaced.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
-        let lacks_messages = match (self.copying(), self.original()) {
+        let lacks_messages = match (self.replication_progress(), self.replication_source()) {
             (None, _) => false,
-            (Some(copying), Some(_)) => copying.is_awaited(),
+            (Some(copying), Some(_)) => copying.is_catching_up(),
             // A member of a DLedger group that knows no leader cannot tell.
             (Some(_), None) => self.group.is_some(),
         };
         self.state.is_ready()
             && !self.state.hangs(now)
-            && !self.state.stands_apart()
+            && !self.state.has_diverged()
             && !lacks_messages
             && self.replica().is_none_or(|replica| replica.is_ready())
     }
@@ -151,7 +151,7 @@ impl BrokerStatus {
     #[must_use]
     pub fn replica(&self) -> Option<ReplicaStatus> {
         match &self.state {
-            State::Serving(serving) => serving.handle.replica(),
+            State::Serving(serving) => serving.handle.replica_status(),
             _ => None,
         }
     }
@@ -163,16 +163,16 @@ impl BrokerStatus {
 
     /// How far it is as a copy; none of a broker that copies nobody or does not serve.
     #[must_use]
-    pub fn copying(&self) -> Option<Copying> {
+    pub fn replication_progress(&self) -> Option<CatchUpStatus> {
         match &self.state {
-            State::Serving(serving) => serving.handle.copying(),
+            State::Serving(serving) => serving.handle.replication_status(),
             _ => None,
         }
     }
 
     /// Whom it copies, if anybody is known: its master's address, or the leader of its DLedger group.
     #[must_use]
-    pub fn original(&self) -> Option<String> {
+    pub fn replication_source(&self) -> Option<String> {
         match &self.group {
             Some(_) => self.standing.as_ref()?.leader.map(|leader| leader.to_string()),
             None => self.upstream.address.clone().or_else(|| self.upstream.ha_address.clone()),
@@ -180,11 +180,11 @@ impl BrokerStatus {
     }
 
     /// Why a copy is ready though it has nobody to copy, or why it is not.
-    fn copy_detail(&self, copying: &Copying) -> String {
+    fn replication_detail(&self, copying: &CatchUpStatus) -> String {
         let kind = if self.group.is_some() { "leader" } else { "master" };
-        let Some(original) = self.original() else { return format!("no {kind} is known") };
-        match (copying.original, copying.behind()) {
-            (Original::Away, _) => format!("its {kind} {original} is away"),
+        let Some(original) = self.replication_source() else { return format!("no {kind} is known") };
+        match (copying.upstream, copying.lag_bytes()) {
+            (UpstreamStatus::Unreachable, _) => format!("its {kind} {original} is away"),
             _ if copying.has_caught_up => String::new(),
             (_, Some(behind)) if copying.is_linked => {
                 format!("but lacks {behind} bytes of what its {kind} {original} has")
@@ -200,13 +200,13 @@ impl BrokerStatus {
         if let Some(replica) = self.replica() {
             return replica.role.as_str();
         }
-        self.standing.as_ref().map_or(self.role.as_str(), |raft_status| role_word(raft_status.role))
+        self.standing.as_ref().map_or(self.role.as_str(), |raft_status| raft_role_name(raft_status.role))
     }
 }
 
 /// What members of DLedger groups are called.
 #[must_use]
-pub fn role_word(role: raft::Role) -> &'static str {
+pub fn raft_role_name(role: raft::Role) -> &'static str {
     match role {
         raft::Role::Follower => "follower",
         raft::Role::PreCandidate => "pre-candidate",
@@ -216,12 +216,12 @@ pub fn role_word(role: raft::Role) -> &'static str {
 }
 
 impl State {
-    /// Every word [`State::word`] gives.
-    pub const WORDS: [&str; 6] = ["starting", "joining", "serving", "failed", "stopping", "stopped"];
+    /// Every word [`State::name`] gives.
+    pub const NAMES: [&str; 6] = ["starting", "joining", "serving", "failed", "stopping", "stopped"];
 
     /// One word.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             State::Starting { .. } => "starting",
             State::Serving(Serving { joining: Some(_), .. }) => "joining",
@@ -251,7 +251,7 @@ impl State {
     }
 
     /// One that has failed is not started again.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn cancel_restart(&mut self) {
         if let State::Failed { restart_at, .. } = self {
             *restart_at = None;
         }
@@ -261,15 +261,15 @@ impl State {
     #[must_use]
     pub fn detail(&self, now: Duration) -> String {
         match self {
-            State::Starting { progress } => recovery(progress),
+            State::Starting { progress } => describe_recovery(progress),
             State::Failed { reason, restart_at: Some(at) } => {
                 format!("{reason}; next start in {} s", at.saturating_sub(now).as_secs_f32().ceil())
             }
             State::Failed { reason, restart_at: None } => reason.to_string(),
             State::Serving(Serving { joining: Some(waits_for), .. }) => waits_for.to_string(),
-            State::Serving(serving) => serving.silence(now).map_or_else(
+            State::Serving(serving) => serving.stall_duration(now).map_or_else(
                 || serving.apart.as_deref().unwrap_or_default().to_owned(),
-                |silence| format!("but answers nobody for {} s, its disk probably hangs", silence.as_secs()),
+                |stall_duration| format!("but answers nobody for {} s, its disk probably hangs", stall_duration.as_secs()),
             ),
             State::Stopping | State::Stopped => String::new(),
         }
@@ -277,20 +277,20 @@ impl State {
 
     /// Whether its log and that of its master or of a slave differ, or may differ.
     #[must_use]
-    pub fn stands_apart(&self) -> bool {
+    pub fn has_diverged(&self) -> bool {
         matches!(self, State::Serving(Serving { apart: Some(_), .. }))
     }
 
     /// Whether it should serve clients and does not, because it waits for its disk.
     #[must_use]
     pub fn hangs(&self, now: Duration) -> bool {
-        matches!(self, State::Serving(serving) if serving.silence(now).is_some())
+        matches!(self, State::Serving(serving) if serving.stall_duration(now).is_some())
     }
 }
 
 /// How far opening a store is, in words.
 #[must_use]
-pub fn recovery(progress: &Progress) -> String {
+pub fn describe_recovery(progress: &Progress) -> String {
     match progress.phase() {
         Phase::Waiting => "waiting for its turn".to_owned(),
         Phase::Loading => "loading queues and index".to_owned(),

@@ -9,39 +9,39 @@ use crate::config::{self, Config, Role};
 use crate::env::Disk;
 use crate::protocol::topic_name;
 use crate::store::check_log;
-use crate::store::owner::{self, mark_in, may_open};
+use crate::store::owner::{self, read_marker, may_open};
 
-use crate::container::error::FolderError;
+use crate::container::error::StoreDirError;
 
 /// Most names looked at in one folder.
-const NAMES_MAX: usize = 1_000;
+const DIR_ENTRIES_MAX: usize = 1_000;
 
 /// Whether the brokers of a configuration may have their folders, as far as it can be seen while nothing is opened.
 #[must_use]
-pub fn check_folders(config: &Config, disk: &dyn Disk) -> Vec<FolderError> {
+pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
     let mut problems = Vec::new();
     let mut taken: Vec<(PathBuf, &config::Broker)> = Vec::new();
     for broker in &config.brokers {
         let store = &broker.store;
-        let others: Vec<PathBuf> = roots(config.brokers.iter().filter(|other| other.identity != broker.identity));
-        problems.extend(owner::check(disk, store, &broker::owner(broker)).err().map(FolderError::Foreign));
-        if !broker::copies_anew(disk, broker) {
-            problems.extend(check_log(disk, store).err().map(FolderError::Log));
+        let others: Vec<PathBuf> = store_roots(config.brokers.iter().filter(|other| other.identity != broker.identity));
+        problems.extend(owner::check(disk, store, &broker::owner(broker)).err().map(StoreDirError::Foreign));
+        if !broker::needs_resync(disk, broker) {
+            problems.extend(check_log(disk, store).err().map(StoreDirError::Log));
         }
-        problems.extend(check_new(disk, broker, &others).err());
-        let folders = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
-        let is_taken = |path: &PathBuf| taken.iter().find(|(other, _)| is_one(disk, path, other));
-        if let Some((path, (other_path, other))) = folders.iter().find_map(|path| Some((path, is_taken(path)?))) {
+        problems.extend(check_empty_store(disk, broker, &others).err());
+        let dirs = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
+        let is_taken = |path: &PathBuf| taken.iter().find(|(other, _)| is_same_dir(disk, path, other));
+        if let Some((path, (other_path, other))) = dirs.iter().find_map(|path| Some((path, is_taken(path)?))) {
             let (broker, other) = (broker.identity.to_string(), other.identity.to_string());
-            problems.push(FolderError::Shared { path: path.clone(), broker, other_path: other_path.clone(), other });
+            problems.push(StoreDirError::Shared { path: path.clone(), broker, other_path: other_path.clone(), other });
         }
-        taken.extend(folders.into_iter().map(|folder| (folder, broker)));
+        taken.extend(dirs.into_iter().map(|dir| (dir, broker)));
     }
     problems
 }
 
 /// The folders of brokers.
-pub(super) fn roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Vec<PathBuf> {
+pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Vec<PathBuf> {
     brokers.map(|broker| broker.store.root.clone()).collect()
 }
 
@@ -49,25 +49,25 @@ pub(super) fn roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Ve
 /// name that nobody uses; who makes the folder first says that it is meant. Others get from their group what they lack.
 ///
 /// # Errors
-/// [`FolderError::Overlooked`].
-pub(super) fn check_new(disk: &dyn Disk, broker: &config::Broker, others: &[PathBuf]) -> Result<(), FolderError> {
+/// [`StoreDirError::Overlooked`].
+pub(super) fn check_empty_store(disk: &dyn Disk, broker: &config::Broker, others: &[PathBuf]) -> Result<(), StoreDirError> {
     let store = &broker.store;
     if holds_messages(disk, &store.commit_log, &store.consume_queue()) {
         return Ok(());
     }
-    let mut above: Vec<PathBuf> = others.iter().chain([&store.root]).map(|root| folder_above(root)).collect();
-    above.sort();
-    above.dedup();
-    let candidates = above.iter().flat_map(|folder| folders_in(disk, folder));
-    let is_used = |folder: &Path| others.iter().chain([&store.root]).any(|other| is_one(disk, folder, other));
-    let mut overlooked = candidates.filter(|folder| {
-        let holds = holds_messages(disk, &folder.join("commitlog"), &folder.join("consumequeue"));
-        holds && belongs_to(disk, folder, broker) && !is_used(folder) && is_free(disk, folder)
+    let mut parents: Vec<PathBuf> = others.iter().chain([&store.root]).map(|root| parent_dir(root)).collect();
+    parents.sort();
+    parents.dedup();
+    let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir));
+    let is_used = |dir: &Path| others.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
+    let mut overlooked = candidates.filter(|dir| {
+        let holds = holds_messages(disk, &dir.join("commitlog"), &dir.join("consumequeue"));
+        holds && belongs_to(disk, dir, broker) && !is_used(dir) && is_unlocked(disk, dir)
     });
     let Some(full) = overlooked.next() else { return Ok(()) };
     let (root, broker_name) = (store.root.clone(), broker.identity.name.clone());
     let is_master = matches!(broker.role, Role::AsyncMaster | Role::SyncMaster);
-    let found = FolderError::Overlooked { root, full, broker: broker_name };
+    let found = StoreDirError::Overlooked { root, full, broker: broker_name };
     if is_master && !disk.exists(&store.root) {
         return Err(found);
     }
@@ -75,53 +75,53 @@ pub(super) fn check_new(disk: &dyn Disk, broker: &config::Broker, others: &[Path
     Ok(())
 }
 
-fn folder_above(root: &Path) -> PathBuf {
+fn parent_dir(root: &Path) -> PathBuf {
     match root.parent() {
-        Some(above) if above.as_os_str().is_empty() => PathBuf::from("."),
-        Some(above) => above.to_owned(),
+        Some(parent) if parent.as_os_str().is_empty() => PathBuf::from("."),
+        Some(parent) => parent.to_owned(),
         None => root.to_owned(),
     }
 }
 
-fn folders_in(disk: &dyn Disk, folder: &Path) -> Vec<PathBuf> {
-    let names = disk.list(folder).unwrap_or_default();
-    names.into_iter().filter(|entry| entry.is_dir).take(NAMES_MAX).map(|entry| folder.join(entry.name)).collect()
+fn subdirs(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
+    let names = disk.list(dir).unwrap_or_default();
+    names.into_iter().filter(|entry| entry.is_dir).take(DIR_ENTRIES_MAX).map(|entry| dir.join(entry.name)).collect()
 }
 
 /// Whether two names lead to one folder.
-fn is_one(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
-    let place = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
-    one == other || place(one).is_some_and(|found| place(other) == Some(found))
+fn is_same_dir(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
+    let file_id = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
+    one == other || file_id(one).is_some_and(|found| file_id(other) == Some(found))
 }
 
 /// Whether a log begins with a record, or there are queues.
 fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
-    let names = |folder: &Path| disk.list(folder).unwrap_or_default();
-    let begins = |path: PathBuf| {
+    let names = |dir: &Path| disk.list(dir).unwrap_or_default();
+    let starts_with_record = |path: PathBuf| {
         let mut size = [0; 4];
         let read = disk.open_to_read(&path).and_then(|file| file.read_exact_at(0, &mut size));
         read.is_ok() && size != [0; 4]
     };
     let first = names(log).into_iter().find(|entry| !entry.is_dir);
-    first.is_some_and(|first| begins(log.join(first.name))) || names(queues).iter().any(|entry| entry.is_dir)
+    first.is_some_and(|first| starts_with_record(log.join(first.name))) || names(queues).iter().any(|entry| entry.is_dir)
 }
 
 /// Whether a store is that of the broker's name, by its mark, or by the topics that every broker makes for itself where it has none.
-fn belongs_to(disk: &dyn Disk, folder: &Path, broker: &config::Broker) -> bool {
-    let who = broker::owner(broker);
-    if let Some(mark) = mark_in(disk, folder) {
-        return may_open(Some(&mark), &who);
+fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
+    let identity = broker::owner(broker);
+    if let Some(marker) = read_marker(disk, dir) {
+        return may_open(Some(&marker), &identity);
     }
-    let topics = disk.read(&folder.join("config/topics.json")).unwrap_or_default();
+    let topics = disk.read(&dir.join("config/topics.json")).unwrap_or_default();
     let has = |prefix: &str, name: &str| {
         let topic = format!("\"{prefix}{name}\"");
         topics.windows(topic.len()).any(|text| text == topic.as_bytes())
     };
-    has(topic_name::SYNC_BROKER_MEMBER_PREFIX, &who.broker) && has(topic_name::REVIVE_LOG_PREFIX, &who.cluster)
+    has(topic_name::SYNC_BROKER_MEMBER_PREFIX, &identity.broker) && has(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
 }
 
 /// Whether no broker has the store open, here or elsewhere.
-fn is_free(disk: &dyn Disk, folder: &Path) -> bool {
-    let locked = disk.lock_to_read(&folder.join("lock"));
+fn is_unlocked(disk: &dyn Disk, dir: &Path) -> bool {
+    let locked = disk.lock_shared(&dir.join("lock"));
     !locked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::Escaped;
+use crate::broker::EscapeRequest;
 use crate::cluster::escape::{self, testing::message};
-use crate::cluster::masters::Masters;
+use crate::cluster::masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 use crate::config::{self, Config};
 use crate::container::Container;
 use crate::container::shared::Shared;
-use crate::container::supervisor::lifecycle::{FirstFailure, Life};
+use crate::container::supervisor::lifecycle::{FirstFailurePolicy, LifecycleHandle};
 use crate::dispatch::Dispatch;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::request;
@@ -23,10 +23,10 @@ use crate::store::NewMessage;
 
 /// A container without the parts that escapes do not need, in which brokers can be started; the first is the slave whose messages
 /// escape, and it is not started.
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,
-    pub(super) lives: Vec<Life>,
+    pub(super) lifecycles: Vec<LifecycleHandle>,
 }
 
 fn free_port() -> u16 {
@@ -34,11 +34,11 @@ fn free_port() -> u16 {
 }
 
 /// A broker that keeps its files in `folder`.
-fn table(folder: &Path, name: &str, port: u16, more: &str) -> String {
+fn broker_toml(dir: &Path, name: &str, port: u16, extra: &str) -> String {
     format!(
         "[[broker]]\nbrokerName = \"{name}\"\nlistenPort = {port}\nbrokerIP1 = \"127.0.0.1\"\n\
-         mappedFileSizeCommitLog = \"1MiB\"\nstorePathRootDir = \"{}\"\n{more}\n",
-        folder.join(name).display()
+         mappedFileSizeCommitLog = \"1MiB\"\nstorePathRootDir = \"{}\"\n{extra}\n",
+        dir.join(name).display()
     )
 }
 
@@ -46,11 +46,11 @@ fn load(text: &str) -> Config {
     Config::load(Path::new("container.toml"), text.as_bytes(), &crate::container::outside()).unwrap().0
 }
 
-impl World {
-    pub(super) async fn start(folder: &Path, slave: &str, masters: &[(&str, &str)], name_servers: &[String]) -> World {
+impl Fixture {
+    pub(super) async fn start(dir: &Path, slave: &str, masters: &[(&str, &str)], name_servers: &[String]) -> Fixture {
         let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nenableSlaveActingMaster = true\n{slave}");
-        let masters: String = masters.iter().map(|(name, more)| table(folder, name, free_port(), more)).collect();
-        let slave = table(folder, "a", free_port(), &slave);
+        let masters: String = masters.iter().map(|(name, extra)| broker_toml(dir, name, free_port(), extra)).collect();
+        let slave = broker_toml(dir, "a", free_port(), &slave);
         let config = load(&format!("[container]\nlistenPort = {}\n{slave}{masters}", free_port()));
         let env = crate::container::environment(&config.container).unwrap();
         let transport = Transport::new(Limits::default());
@@ -58,28 +58,28 @@ impl World {
         let shared = Arc::new(Shared {
             dispatch: Dispatch::new(&transport, &env.tasks),
             registrar,
-            own_names_since: None,
-            masters: Masters::new(),
-            members: crate::cluster::members::Members::start(&env),
+            embedded_namesrv_since: None,
+            masters: LocalMasters::new(),
+            dledger_transport: crate::cluster::members::DledgerTransport::start(&env),
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             bind: config.container.bind,
-            lives: env.tasks.child(),
+            lifecycles: env.tasks.child(),
             env,
         });
         let brokers: Vec<_> = config.brokers.into_iter().map(Arc::new).collect();
-        let begin = |broker| Life::begin(&shared, broker, FirstFailure::GiveUp, Vec::new());
-        let lives: Vec<Life> = brokers.iter().skip(1).map(begin).collect();
-        for life in &lives {
-            assert!(life.settled().await.is_ready());
+        let begin = |broker| LifecycleHandle::spawn(&shared, broker, FirstFailurePolicy::GiveUp, Vec::new());
+        let lifecycles: Vec<LifecycleHandle> = brokers.iter().skip(1).map(begin).collect();
+        for lifecycle in &lifecycles {
+            assert!(lifecycle.wait_first_start().await.is_ready());
         }
-        World { shared, brokers, lives }
+        Fixture { shared, brokers, lifecycles }
     }
 
-    async fn give(&self, message: NewMessage) -> Result<(), String> {
-        let tasks = self.shared.lives.child();
-        let escapes = escape::start(|| self.shared.ways(), &self.brokers[0], &tasks, &"a".into());
+    async fn escape(&self, message: NewMessage) -> Result<(), String> {
+        let tasks = self.shared.lifecycles.child();
+        let escapes = escape::start(|| self.shared.escape_context(), &self.brokers[0], &tasks, &"a".into());
         let (done, outcome) = oneshot::channel();
-        escapes.send(Escaped { message, queues: 8, done }).await.unwrap_or_else(|_| panic!("the mailbox is open"));
+        escapes.send(EscapeRequest { message, queues: 8, done }).await.unwrap_or_else(|_| panic!("the mailbox is open"));
         let outcome = outcome.await.unwrap();
         tasks.cancel();
         tasks.ended().await;
@@ -87,18 +87,18 @@ impl World {
     }
 
     /// The end of a queue of the broker at this port.
-    async fn end(&self, port: u16, topic: &str, queue: i32) -> i64 {
+    async fn max_offset(&self, port: u16, topic: &str, queue: i32) -> i64 {
         let mut command = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
         command.ext.set("topic", topic);
         command.ext.set("queueId", queue);
         let address = format!("127.0.0.1:{port}");
-        let answer = self.shared.client.call(&address, command, Duration::from_secs(60)).await.unwrap();
-        OffsetResponse::decode(&answer.ext).map_or(0, |header| header.offset.0)
+        let response = self.shared.client.call(&address, command, Duration::from_secs(60)).await.unwrap();
+        OffsetResponse::decode(&response.ext).map_or(0, |header| header.offset.0)
     }
 
     pub(super) async fn stop(self) {
-        for life in self.lives {
-            life.stop().await;
+        for lifecycle in self.lifecycles {
+            lifecycle.stop().await;
         }
         self.shared.registrar.stop().await;
         self.shared.env.tasks.cancel();
@@ -106,32 +106,32 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_neighbour_of_the_same_cluster_takes_a_message_and_makes_its_topic() {
-    let folder = tempfile::tempdir().unwrap();
+async fn local_master_of_the_same_cluster_stores_the_message_and_creates_its_topic() {
+    let dir = tempfile::tempdir().unwrap();
     let foreign = ("x", "brokerClusterName = \"other\"");
-    let world = World::start(folder.path(), "", &[foreign, ("b", "autoCreateTopicEnable = true")], &[]).await;
-    let (foreign, beside) = (world.brokers[1].ports.main, world.brokers[2].ports.main);
-    assert_eq!(world.give(message("T", &[("DELAY", "3")])).await, Ok(()));
-    assert_eq!((world.end(foreign, "T", 2).await, world.end(beside, "T", 2).await), (0, 1));
+    let fixture = Fixture::start(dir.path(), "", &[foreign, ("b", "autoCreateTopicEnable = true")], &[]).await;
+    let (foreign, neighbour) = (fixture.brokers[1].ports.main, fixture.brokers[2].ports.main);
+    assert_eq!(fixture.escape(message("T", &[("DELAY", "3")])).await, Ok(()));
+    assert_eq!((fixture.max_offset(foreign, "T", 2).await, fixture.max_offset(neighbour, "T", 2).await), (0, 1));
     // It has fewer queues than the message wants.
     let second = NewMessage { queue: QueueId(99), ..message("T", &[]) };
-    assert_eq!(world.give(second).await, Ok(()));
+    assert_eq!(fixture.escape(second).await, Ok(()));
     let mut stored = 0;
     for queue in 0..8 {
-        stored += world.end(beside, "T", queue).await;
+        stored += fixture.max_offset(neighbour, "T", queue).await;
     }
     assert_eq!(stored, 2);
-    world.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_message_that_nobody_takes_comes_back_with_what_to_do() {
+async fn escape_without_an_accepting_master_fails_with_advice() {
     let check = async |slave: &str, masters: &[(&str, &str)], expected: &str| {
-        let folder = tempfile::tempdir().unwrap();
-        let world = World::start(folder.path(), slave, masters, &[]).await;
-        let refused = world.give(message("T", &[])).await.unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        let fixture = Fixture::start(dir.path(), slave, masters, &[]).await;
+        let refused = fixture.escape(message("T", &[])).await.unwrap_err();
         assert!(refused.starts_with(expected), "{refused}");
-        world.stop().await;
+        fixture.stop().await;
     };
     check("", &[], "no other master of DefaultCluster serves in this container: add one, or set enableRemoteEscape")
         .await;
@@ -144,14 +144,14 @@ async fn a_message_that_nobody_takes_comes_back_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_master_elsewhere_takes_a_message_when_that_is_allowed() {
-    let folder = tempfile::tempdir().unwrap();
+async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
+    let dir = tempfile::tempdir().unwrap();
     let (own, namesrv, elsewhere) = (free_port(), free_port(), free_port());
     let config = load(&format!(
         "[container]\nlistenPort = {own}\n[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n{}{}",
-        folder.path().join("kvConfig.json").display(),
-        table(folder.path(), "b", elsewhere, "autoCreateTopicEnable = true"),
-        table(folder.path(), "x", free_port(), "brokerClusterName = \"other\"\nautoCreateTopicEnable = true"),
+        dir.path().join("kvConfig.json").display(),
+        broker_toml(dir.path(), "b", elsewhere, "autoCreateTopicEnable = true"),
+        broker_toml(dir.path(), "x", free_port(), "brokerClusterName = \"other\"\nautoCreateTopicEnable = true"),
     ));
     let env = crate::container::environment(&config.container).unwrap();
     let container = Container::start(config, crate::container::outside(), &env).await.unwrap();
@@ -159,15 +159,15 @@ async fn a_master_elsewhere_takes_a_message_when_that_is_allowed() {
 
     let name_servers = [format!("127.0.0.1:{namesrv}")];
     let check = async |slave: &str, stored: Result<(), &str>, end: i64| {
-        let folder = tempfile::tempdir().unwrap();
-        let world = World::start(folder.path(), slave, &[], &name_servers).await;
-        let outcome = world.give(message("T", &[])).await;
+        let dir = tempfile::tempdir().unwrap();
+        let fixture = Fixture::start(dir.path(), slave, &[], &name_servers).await;
+        let outcome = fixture.escape(message("T", &[])).await;
         assert_eq!(
             outcome.map_err(|reason| reason.split(':').next().map(str::to_owned)),
             stored.map_err(|reason| Some(reason.to_owned()))
         );
-        assert_eq!(world.end(elsewhere, "T", 2).await, end);
-        world.stop().await;
+        assert_eq!(fixture.max_offset(elsewhere, "T", 2).await, end);
+        fixture.stop().await;
     };
     check("", Err("no other master of DefaultCluster serves in this container"), 0).await;
     // The topic is nowhere yet: a master that would make it is found by the topic it would inherit from.

@@ -13,7 +13,7 @@ fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>)
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
     let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &outside());
     let got = loaded.map(|(config, _warnings)| {
-        let transport = Transport::new(limits(&config));
+        let transport = Transport::new(transport_limits(&config));
         let limits = transport.limits();
         (limits.connections, limits.request_bytes, limits.partial_bytes, limits.outbound_bytes, limits.outbox_frames)
     });

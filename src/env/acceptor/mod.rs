@@ -21,11 +21,11 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-pub use places::{Place, Places, WhenFull};
+pub use places::{Permit, ConnectionLimit, WhenFull};
 
 use super::mailbox::Receiver;
 use super::{Clock, Stream, SystemClock};
-use trouble::Trouble;
+use trouble::AcceptBackoff;
 
 /// Binds a port; `0` takes a free one. The kernel keeps up to `backlog` connections until they are accepted. Must be called inside the runtime.
 ///
@@ -43,16 +43,16 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
 
 /// A connection that has its place.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct AcceptedConnection {
     /// Nothing was read of it.
     pub stream: Stream,
     /// Taken until it is dropped.
-    pub place: Place,
+    pub permit: Permit,
 }
 
 /// Why there is no connection. All that is to be done about it was done; who counts may count it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missed {
+pub enum AcceptError {
     /// `accept` failed.
     Failed,
     /// No place was free, so the connection was closed.
@@ -64,40 +64,40 @@ pub enum Missed {
 pub struct Acceptor {
     source: Source,
     owner: Arc<str>,
-    places: Arc<Places>,
+    limit: Arc<ConnectionLimit>,
     clock: SystemClock,
-    trouble: Trouble,
+    backoff: AcceptBackoff,
     /// Monotonic time before which it does not accept.
     not_before: Duration,
 }
 
 #[derive(Debug)]
 enum Source {
-    Port(TcpListener),
-    Handed(Receiver<Stream>),
+    Listener(TcpListener),
+    Handoff(Receiver<Stream>),
 }
 
 impl Acceptor {
     /// Accepts on a port of `owner`, who is named in logs.
     #[must_use]
-    pub fn new(port: TcpListener, owner: &Arc<str>, places: &Arc<Places>) -> Acceptor {
-        Acceptor::of(Source::Port(port), owner, places)
+    pub fn new(port: TcpListener, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+        Acceptor::with_source(Source::Listener(port), owner, limit)
     }
 
     /// Takes connections that somebody else has accepted, looked at, and left to this one.
     #[must_use]
-    pub fn handed(connections: Receiver<Stream>, owner: &Arc<str>, places: &Arc<Places>) -> Acceptor {
-        Acceptor::of(Source::Handed(connections), owner, places)
+    pub fn from_handoff(connections: Receiver<Stream>, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+        Acceptor::with_source(Source::Handoff(connections), owner, limit)
     }
 
-    fn of(source: Source, owner: &Arc<str>, places: &Arc<Places>) -> Acceptor {
-        let (owner, places) = (Arc::clone(owner), Arc::clone(places));
+    fn with_source(source: Source, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+        let (owner, limit) = (Arc::clone(owner), Arc::clone(limit));
         Acceptor {
             source,
             owner,
-            places,
+            limit,
             clock: SystemClock::new(),
-            trouble: Trouble::default(),
+            backoff: AcceptBackoff::default(),
             not_before: Duration::ZERO,
         }
     }
@@ -106,44 +106,44 @@ impl Acceptor {
     ///
     /// # Errors
     /// When one was missed; the next call waits as long as it should.
-    pub async fn next(&mut self) -> Result<Arrival, Missed> {
-        let rest = self.not_before.saturating_sub(self.clock.monotonic());
-        if !rest.is_zero() {
-            tokio::time::sleep(rest).await;
+    pub async fn next(&mut self) -> Result<AcceptedConnection, AcceptError> {
+        let remaining = self.not_before.saturating_sub(self.clock.monotonic());
+        if !remaining.is_zero() {
+            tokio::time::sleep(remaining).await;
         }
-        let place = self.places.before_accept().await;
-        let stream = self.source.accept().await.map_err(|error| self.failed(&error))?;
-        if let Some(failed) = self.trouble.accepted(self.clock.monotonic()) {
+        let permit = self.limit.acquire_before_accept().await;
+        let stream = self.source.accept().await.map_err(|error| self.on_accept_error(&error))?;
+        if let Some(failed) = self.backoff.on_accept(self.clock.monotonic()) {
             tracing::info!(owner = %self.owner, port = self.source.port(), failed, "connections are accepted again");
         }
-        let place = match place {
-            Some(place) => place,
-            None => self.places.admit(&self.owner, Some(stream.remote()))?,
+        let permit = match permit {
+            Some(permit) => permit,
+            None => self.limit.admit(&self.owner, Some(stream.remote()))?,
         };
-        Ok(Arrival { stream, place })
+        Ok(AcceptedConnection { stream, permit })
     }
 
-    fn failed(&mut self, error: &io::Error) -> Missed {
+    fn on_accept_error(&mut self, error: &io::Error) -> AcceptError {
         let now = self.clock.monotonic();
-        let after = self.trouble.failed(now, error);
-        self.not_before = now + after.pause;
-        let (port, open) = (self.source.port(), self.places.taken());
-        match after.is_news {
+        let decision = self.backoff.on_error(now, error);
+        self.not_before = now + decision.delay;
+        let (port, open) = (self.source.port(), self.limit.in_use());
+        match decision.should_log {
             true => tracing::error!(
                 owner = %self.owner, port, %error, open,
                 "cannot accept connections; if file descriptors ran out, raise ulimit -n"
             ),
             false => tracing::debug!(owner = %self.owner, port, %error, "connection not accepted"),
         }
-        Missed::Failed
+        AcceptError::Failed
     }
 }
 
 impl Source {
     async fn accept(&mut self) -> io::Result<Stream> {
         match self {
-            Source::Port(socket) => socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote)),
-            Source::Handed(connections) => match connections.recv().await {
+            Source::Listener(socket) => socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote)),
+            Source::Handoff(connections) => match connections.recv().await {
                 Some(stream) => Ok(stream),
                 None => std::future::pending().await,
             },
@@ -152,8 +152,8 @@ impl Source {
 
     fn port(&self) -> Option<u16> {
         match self {
-            Source::Port(socket) => socket.local_addr().ok().map(|address| address.port()),
-            Source::Handed(_) => None,
+            Source::Listener(socket) => socket.local_addr().ok().map(|address| address.port()),
+            Source::Handoff(_) => None,
         }
     }
 }
@@ -165,18 +165,18 @@ mod tests {
 
     use super::*;
 
-    fn acceptor(limit: u64, full: WhenFull) -> (Acceptor, SocketAddr) {
+    fn acceptor(max: u64, when_full: WhenFull) -> (Acceptor, SocketAddr) {
         let port = listen(([127, 0, 0, 1], 0).into(), 16).unwrap();
         let address = port.local_addr().unwrap();
-        (Acceptor::new(port, &"test".into(), &Places::new(limit, full)), address)
+        (Acceptor::new(port, &"test".into(), &ConnectionLimit::new(max, when_full)), address)
     }
 
     #[tokio::test]
-    async fn who_finds_no_place_is_closed_and_the_others_stay() {
+    async fn connection_over_the_limit_is_closed() {
         let (mut acceptor, address) = acceptor(1, WhenFull::Close("one is enough"));
         let mut clients = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = acceptor.next().await.unwrap();
-        assert_eq!(acceptor.next().await.err(), Some(Missed::Refused));
+        assert_eq!(acceptor.next().await.err(), Some(AcceptError::Refused));
         assert_eq!(clients[1].read(&mut [0]).await.unwrap(), 0, "closed");
         drop(first);
         let _third = TcpStream::connect(address).await.unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_may_wait_is_accepted_when_a_place_is_free() {
+    async fn waiting_connection_is_accepted_when_a_permit_is_released() {
         let (mut acceptor, address) = acceptor(1, WhenFull::Wait);
         let clients = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = acceptor.next().await.unwrap();
@@ -201,21 +201,21 @@ mod tests {
 
     /// A socket that does not listen fails whenever it is asked.
     #[tokio::test]
-    async fn a_port_that_fails_is_left_alone_for_a_while_also_when_nobody_waits_for_it() {
+    async fn accept_backoff_survives_cancellation() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.set_nonblocking(true).unwrap();
         let port = TcpListener::from_std(socket.into()).unwrap();
-        let mut acceptor = Acceptor::new(port, &"test".into(), &Places::new(1, WhenFull::Wait));
-        assert_eq!(acceptor.next().await.err(), Some(Missed::Failed));
+        let mut acceptor = Acceptor::new(port, &"test".into(), &ConnectionLimit::new(1, WhenFull::Wait));
+        assert_eq!(acceptor.next().await.err(), Some(AcceptError::Failed));
         let until = acceptor.not_before;
         assert!(until > Duration::ZERO);
-        let rests = tokio::select! {
+        let is_waiting = tokio::select! {
             biased;
             _ = acceptor.next() => false,
             () = tokio::task::yield_now() => true,
         };
-        assert!(rests || acceptor.clock.monotonic() >= until, "it asks again too early");
-        assert_eq!(acceptor.next().await.err(), Some(Missed::Failed));
+        assert!(is_waiting || acceptor.clock.monotonic() >= until, "it asks again too early");
+        assert_eq!(acceptor.next().await.err(), Some(AcceptError::Failed));
         assert!(acceptor.clock.monotonic() >= until, "the pause was cut short");
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use super::Missed;
-use super::trouble::Series;
+use super::AcceptError;
+use super::trouble::ErrorStreak;
 use crate::env::{Clock, SystemClock};
 
 /// What becomes of a connection when all places are taken.
@@ -20,87 +20,87 @@ pub enum WhenFull {
 
 /// Places for connections: those of one port, or of all that share them.
 #[derive(Debug)]
-pub struct Places {
-    full: WhenFull,
+pub struct ConnectionLimit {
+    when_full: WhenFull,
     clock: SystemClock,
     state: Mutex<State>,
-    left: Notify,
+    released: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     limit: u64,
-    taken: u64,
-    refused: Series,
+    in_use: u64,
+    refused: ErrorStreak,
 }
 
-impl Places {
+impl ConnectionLimit {
     /// So many, all free.
     #[must_use]
-    pub fn new(limit: u64, full: WhenFull) -> Arc<Places> {
-        let state = Mutex::new(State { limit, taken: 0, refused: Series::default() });
-        Arc::new(Places { full, clock: SystemClock::new(), state, left: Notify::new() })
+    pub fn new(limit: u64, when_full: WhenFull) -> Arc<ConnectionLimit> {
+        let state = Mutex::new(State { limit, in_use: 0, refused: ErrorStreak::default() });
+        Arc::new(ConnectionLimit { when_full, clock: SystemClock::new(), state, released: Notify::new() })
     }
 
     /// From now on there are so many. Who has a place keeps it.
-    pub fn allow(&self, limit: u64) {
+    pub fn set_limit(&self, limit: u64) {
         self.state().limit = limit;
     }
 
     /// How many are taken.
     #[must_use]
-    pub fn taken(&self) -> u64 {
-        self.state().taken
+    pub fn in_use(&self) -> u64 {
+        self.state().in_use
     }
 
     /// A place, if one is free.
     #[must_use]
-    pub fn take(self: &Arc<Self>) -> Option<Place> {
+    pub fn try_acquire(self: &Arc<Self>) -> Option<Permit> {
         let mut state = self.state();
-        if state.taken >= state.limit {
+        if state.in_use >= state.limit {
             return None;
         }
-        state.taken += 1;
+        state.in_use += 1;
         // Not for a single place that is free for a moment.
-        let has_room = state.taken <= state.limit - state.limit / 8;
-        let over = if has_room { state.refused.over(self.clock.monotonic()) } else { None };
+        let has_capacity = state.in_use <= state.limit - state.limit / 8;
+        let ended_streak = if has_capacity { state.refused.take_if_ended(self.clock.monotonic()) } else { None };
         let limit = state.limit;
         drop(state);
-        if let Some(refused) = over {
+        if let Some(refused) = ended_streak {
             tracing::info!(refused, limit, "there is room for connections again");
         }
-        Some(Place(Arc::clone(self)))
+        Some(Permit(Arc::clone(self)))
     }
 
     /// A place for who has come to `owner`, over the network or from within the process.
     ///
     /// # Errors
-    /// [`Missed::Refused`] when none is free; a line says so for the first of many.
-    pub fn admit(self: &Arc<Self>, owner: &str, remote: Option<SocketAddr>) -> Result<Place, Missed> {
-        if let Some(place) = self.take() {
-            return Ok(place);
+    /// [`AcceptError::Refused`] when none is free; a line says so for the first of many.
+    pub fn admit(self: &Arc<Self>, owner: &str, remote: Option<SocketAddr>) -> Result<Permit, AcceptError> {
+        if let Some(permit) = self.try_acquire() {
+            return Ok(permit);
         }
         let mut state = self.state();
-        let (limit, is_first) = (state.limit, state.refused.again(self.clock.monotonic()));
+        let (limit, is_first) = (state.limit, state.refused.record(self.clock.monotonic()));
         drop(state);
-        if let WhenFull::Close(why) = self.full
+        if let WhenFull::Close(why) = self.when_full
             && is_first
         {
             tracing::warn!(%owner, remote = remote.map(tracing::field::display), limit, "connections are refused, {why}");
         }
-        Err(Missed::Refused)
+        Err(AcceptError::Refused)
     }
 
     /// The place of a connection that is accepted only when there is one; none where it is looked for afterwards.
-    pub(super) async fn before_accept(self: &Arc<Self>) -> Option<Place> {
-        if self.full != WhenFull::Wait {
+    pub(super) async fn acquire_before_accept(self: &Arc<Self>) -> Option<Permit> {
+        if self.when_full != WhenFull::Wait {
             return None;
         }
         loop {
-            if let Some(place) = self.take() {
-                return Some(place);
+            if let Some(permit) = self.try_acquire() {
+                return Some(permit);
             }
-            self.left.notified().await;
+            self.released.notified().await;
         }
     }
 
@@ -111,13 +111,13 @@ impl Places {
 
 /// A place that is taken until this is dropped.
 #[derive(Debug)]
-pub struct Place(Arc<Places>);
+pub struct Permit(Arc<ConnectionLimit>);
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.state().taken -= 1;
+        self.0.state().in_use -= 1;
         // Kept for who looks for a place just now.
-        self.0.left.notify_one();
+        self.0.released.notify_one();
     }
 }
 
@@ -126,15 +126,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lower_limit_lets_those_stay_who_are_there() {
-        let places = Places::new(3, WhenFull::Close("enough"));
-        let mut taken: Vec<Place> = (0..3).map(|_| places.take().unwrap()).collect();
-        places.allow(1);
-        assert_eq!((places.taken(), places.take().is_none()), (3, true));
+    fn lowering_the_limit_keeps_existing_connections() {
+        let limit = ConnectionLimit::new(3, WhenFull::Close("enough"));
+        let mut taken: Vec<Permit> = (0..3).map(|_| limit.try_acquire().unwrap()).collect();
+        limit.set_limit(1);
+        assert_eq!((limit.in_use(), limit.try_acquire().is_none()), (3, true));
         taken.truncate(1);
-        assert_eq!(places.admit("test", None).err(), Some(Missed::Refused));
+        assert_eq!(limit.admit("test", None).err(), Some(AcceptError::Refused));
         taken.clear();
-        assert!(places.take().is_some());
-        assert_eq!(places.taken(), 0);
+        assert!(limit.try_acquire().is_some());
+        assert_eq!(limit.in_use(), 0);
     }
 }

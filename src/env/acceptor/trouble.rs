@@ -6,84 +6,84 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 /// Pause after an error of the port; doubles up to the second value until a connection is accepted.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(320));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(320));
 
 /// Errors of single connections that follow each other without a pause. More of them are the port's: somebody forbids every `accept`, for example.
-const AT_ONCE_MAX: u32 = 16;
+const IMMEDIATE_RETRIES_MAX: u32 = 16;
 
 /// Trouble is over when there was none for so long.
-const CALM: Duration = Duration::from_secs(10);
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// Trouble that comes again and again: a line for the first, and one when it is over.
 #[derive(Debug, Default)]
-pub(super) struct Series {
+pub(super) struct ErrorStreak {
     count: u64,
     last: Duration,
 }
 
-impl Series {
+impl ErrorStreak {
     /// Once more; says whether it is the first time.
-    pub(super) fn again(&mut self, now: Duration) -> bool {
+    pub(super) fn record(&mut self, now: Duration) -> bool {
         self.count += 1;
         self.last = now;
         self.count == 1
     }
 
     /// How often it came, when it is over.
-    pub(super) fn over(&mut self, now: Duration) -> Option<u64> {
-        let is_over = self.count > 0 && now.saturating_sub(self.last) >= CALM;
+    pub(super) fn take_if_ended(&mut self, now: Duration) -> Option<u64> {
+        let is_over = self.count > 0 && now.saturating_sub(self.last) >= QUIET_PERIOD;
         is_over.then(|| std::mem::take(&mut self.count))
     }
 }
 
 /// The errors of one port.
 #[derive(Debug, Default)]
-pub(super) struct Trouble {
+pub(super) struct AcceptBackoff {
     /// Errors since a connection was accepted.
-    in_a_row: u32,
-    pause: Duration,
-    series: Series,
+    consecutive_errors: u32,
+    delay: Duration,
+    streak: ErrorStreak,
     /// The error that the series is of.
     code: Option<i32>,
 }
 
 /// What to do after an error.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct After {
+pub(super) struct RetryDecision {
     /// Before the next `accept`.
-    pub(super) pause: Duration,
+    pub(super) delay: Duration,
     /// Whether it is worth a line.
-    pub(super) is_news: bool,
+    pub(super) should_log: bool,
 }
 
-impl Trouble {
-    pub(super) fn failed(&mut self, now: Duration, error: &io::Error) -> After {
-        self.in_a_row = self.in_a_row.saturating_add(1);
-        if self.in_a_row <= AT_ONCE_MAX && is_about_one(error) {
-            return After { pause: Duration::ZERO, is_news: false };
+impl AcceptBackoff {
+    pub(super) fn on_error(&mut self, now: Duration, error: &io::Error) -> RetryDecision {
+        self.consecutive_errors = self.consecutive_errors.saturating_add(1);
+        if self.consecutive_errors <= IMMEDIATE_RETRIES_MAX && is_connection_error(error) {
+            return RetryDecision { delay: Duration::ZERO, should_log: false };
         }
-        self.pause = (self.pause * 2).clamp(PAUSE.0, PAUSE.1);
+        self.delay = (self.delay * 2).clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
         let code = error.raw_os_error();
-        let is_other = std::mem::replace(&mut self.code, code) != code;
-        After { pause: self.pause, is_news: self.series.again(now) || is_other }
+        let is_new_error = std::mem::replace(&mut self.code, code) != code;
+        RetryDecision { delay: self.delay, should_log: self.streak.record(now) || is_new_error }
     }
 
     /// A connection was accepted. Says how many errors there were, when they are over.
-    pub(super) fn accepted(&mut self, now: Duration) -> Option<u64> {
-        self.in_a_row = 0;
-        self.pause = Duration::ZERO;
-        self.series.over(now)
+    pub(super) fn on_accept(&mut self, now: Duration) -> Option<u64> {
+        self.consecutive_errors = 0;
+        self.delay = Duration::ZERO;
+        self.streak.take_if_ended(now)
     }
 }
 
 /// Whether an error is that of the connection that was to be accepted; it is off the queue then (man 2 accept, "Error handling").
-fn is_about_one(error: &io::Error) -> bool {
-    let of_connections = [
+fn is_connection_error(error: &io::Error) -> bool {
+    let connection_errors = [
         [Errno::INTR, Errno::CONNABORTED, Errno::CONNRESET, Errno::CONNREFUSED, Errno::TIMEDOUT],
         [Errno::PERM, Errno::PROTO, Errno::NOPROTOOPT, Errno::OPNOTSUPP, Errno::NETDOWN],
         [Errno::NETUNREACH, Errno::HOSTDOWN, Errno::HOSTUNREACH, Errno::NONET, Errno::SOCKTNOSUPPORT],
     ];
-    Errno::from_io_error(error).is_some_and(|errno| of_connections.as_flattened().contains(&errno))
+    Errno::from_io_error(error).is_some_and(|errno| connection_errors.as_flattened().contains(&errno))
 }
 
 #[cfg(test)]
@@ -98,23 +98,23 @@ mod tests {
     }
 
     fn check(events: impl IntoIterator<Item = Event>) {
-        let mut trouble = Trouble::default();
+        let mut backoff = AcceptBackoff::default();
         for (number, event) in events.into_iter().enumerate() {
             match event {
-                Event::Error(at, errno, (pause, is_news)) => {
-                    let after = trouble.failed(Duration::from_millis(at), &errno.into());
-                    let expected = After { pause: Duration::from_millis(pause), is_news };
-                    assert_eq!(after, expected, "event {number}: {errno}");
+                Event::Error(at, errno, (delay, should_log)) => {
+                    let decision = backoff.on_error(Duration::from_millis(at), &errno.into());
+                    let expected = RetryDecision { delay: Duration::from_millis(delay), should_log };
+                    assert_eq!(decision, expected, "event {number}: {errno}");
                 }
-                Event::Accepted(at, over) => {
-                    assert_eq!(trouble.accepted(Duration::from_millis(at)), over, "event {number}");
+                Event::Accepted(at, ended_streak) => {
+                    assert_eq!(backoff.on_accept(Duration::from_millis(at)), ended_streak, "event {number}");
                 }
             }
         }
     }
 
     #[test]
-    fn what_is_done_after_which_error() {
+    fn listener_errors_back_off_and_connection_errors_do_not() {
         use Event::{Accepted, Error};
         for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::NOSPC, Errno::INVAL] {
             check([Error(0, errno, (20, true)), Error(20, errno, (40, false)), Error(60, errno, (80, false))]);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_limit_and_begin_anew_with_a_connection() {
+    fn backoff_grows_to_a_limit_and_resets_on_accept() {
         use Event::{Accepted, Error};
         check([
             Error(0, Errno::MFILE, (20, true)),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_errors_have_one_line_until_there_was_none_for_a_while() {
+    fn repeated_errors_are_logged_once_per_streak() {
         use Event::{Accepted, Error};
         check([
             Error(0, Errno::MFILE, (20, true)),
@@ -155,9 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_connections_that_never_end_are_the_ports() {
-        let at_once = (0..AT_ONCE_MAX).map(|_| Event::Error(0, Errno::PERM, (0, false)));
+    fn endless_connection_errors_count_as_listener_errors() {
+        let immediate = (0..IMMEDIATE_RETRIES_MAX).map(|_| Event::Error(0, Errno::PERM, (0, false)));
         let then = [Event::Error(0, Errno::PERM, (20, true)), Event::Error(20, Errno::PERM, (40, false))];
-        check(at_once.chain(then));
+        check(immediate.chain(then));
     }
 }

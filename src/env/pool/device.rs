@@ -24,16 +24,16 @@ use super::Job;
 use crate::env::{DeviceId, Disk, Volume};
 
 /// Fewer sync their files side by side: that is as fast, and nobody waits for the pages of others.
-const TOGETHER_MIN: usize = 3;
+const GROUP_SYNC_MIN: usize = 3;
 
 /// What is done when a sync's turn has come. `true`: all that was written before it was handed in is durable already.
-pub type Sync = Box<dyn FnOnce(bool) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(bool) + Send>;
 
 /// The devices in use.
 #[derive(Default)]
 pub(super) struct Devices {
     known: Mutex<BTreeMap<DeviceId, Weak<Device>>>,
-    synced: Arc<AtomicU64>,
+    sync_count: Arc<AtomicU64>,
 }
 
 impl Devices {
@@ -45,16 +45,16 @@ impl Devices {
             return Ok(device);
         }
         let volume = disk.volume(path)?;
-        let crowd = Mutex::new(Crowd { together: volume.stands_for_files(), ..Crowd::default() });
-        let device = Arc::new(Device { id, volume, synced: Arc::clone(&self.synced), crowd });
+        let queue = Mutex::new(SyncQueue { can_group_sync: volume.can_replace_file_syncs(), ..SyncQueue::default() });
+        let device = Arc::new(Device { id, volume, sync_count: Arc::clone(&self.sync_count), queue });
         known.retain(|_, device| device.strong_count() > 0);
         known.insert(id, Arc::downgrade(&device));
         Ok(device)
     }
 
     /// Syncs until now, each of a file or of a file system.
-    pub(super) fn synced(&self) -> u64 {
-        self.synced.load(Ordering::Relaxed)
+    pub(super) fn sync_count(&self) -> u64 {
+        self.sync_count.load(Ordering::Relaxed)
     }
 }
 
@@ -62,48 +62,48 @@ impl Devices {
 pub struct Device {
     pub(super) id: DeviceId,
     volume: Arc<dyn Volume>,
-    synced: Arc<AtomicU64>,
-    crowd: Mutex<Crowd>,
+    sync_count: Arc<AtomicU64>,
+    queue: Mutex<SyncQueue>,
 }
 
 #[derive(Default)]
-struct Crowd {
-    waiting: BTreeMap<u64, Sync>,
-    joined: u64,
+struct SyncQueue {
+    waiting: BTreeMap<u64, SyncCallback>,
+    last_id: u64,
     /// One sync may stand for many: the file system can, none runs now, and none has failed.
-    together: bool,
+    can_group_sync: bool,
 }
 
-impl Crowd {
+impl SyncQueue {
     /// The syncs to serve now that it is this one's turn: none if another has served it.
-    fn take(&mut self, id: u64) -> Vec<Sync> {
+    fn take(&mut self, id: u64) -> Vec<SyncCallback> {
         let Some(sync) = self.waiting.remove(&id) else { return Vec::new() };
-        if !self.together || self.waiting.len() + 1 < TOGETHER_MIN {
+        if !self.can_group_sync || self.waiting.len() + 1 < GROUP_SYNC_MIN {
             return vec![sync];
         }
-        self.together = false;
+        self.can_group_sync = false;
         std::iter::once(sync).chain(std::mem::take(&mut self.waiting).into_values()).collect()
     }
 }
 
 impl Device {
     /// A job for the pool that does this sync, or finds it done.
-    pub fn job(self: &Arc<Device>, sync: Sync) -> Job {
-        let mut crowd = self.crowd();
-        crowd.joined += 1;
-        let id = crowd.joined;
-        crowd.waiting.insert(id, sync);
-        let turn = Turn { device: Arc::clone(self), id };
-        Box::new(move || turn.device.serve(turn.id))
+    pub fn job(self: &Arc<Device>, sync: SyncCallback) -> Job {
+        let mut queue = self.queue();
+        queue.last_id += 1;
+        let id = queue.last_id;
+        queue.waiting.insert(id, sync);
+        let ticket = SyncTicket { device: Arc::clone(self), id };
+        Box::new(move || ticket.device.run_sync(ticket.id))
     }
 
-    fn serve(&self, id: u64) {
-        let syncs = self.crowd().take(id);
-        self.synced.fetch_add(u64::from(!syncs.is_empty()), Ordering::Relaxed);
+    fn run_sync(&self, id: u64) {
+        let syncs = self.queue().take(id);
+        self.sync_count.fetch_add(u64::from(!syncs.is_empty()), Ordering::Relaxed);
         let mut durable = false;
         if syncs.len() > 1 {
             durable = self.volume.sync().inspect_err(|error| tracing::warn!(%error, "sync of a file system")).is_ok();
-            self.crowd().together = durable;
+            self.queue().can_group_sync = durable;
         }
         // Nobody's panic costs another broker its answer.
         let panics = syncs.into_iter().filter_map(|sync| catch_unwind(AssertUnwindSafe(|| sync(durable))).err());
@@ -112,20 +112,20 @@ impl Device {
         }
     }
 
-    fn crowd(&self) -> MutexGuard<'_, Crowd> {
-        self.crowd.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queue(&self) -> MutexGuard<'_, SyncQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A job's place among those who wait, given back when the job is dropped without having run.
-struct Turn {
+struct SyncTicket {
     device: Arc<Device>,
     id: u64,
 }
 
-impl Drop for Turn {
+impl Drop for SyncTicket {
     fn drop(&mut self) {
-        let sync = self.device.crowd().waiting.remove(&self.id);
+        let sync = self.device.queue().waiting.remove(&self.id);
         drop(sync);
     }
 }
@@ -136,70 +136,70 @@ mod tests {
 
     /// Counts its syncs, and fails when told to.
     #[derive(Default)]
-    struct Counted {
-        synced: AtomicU64,
+    struct CountingVolume {
+        sync_count: AtomicU64,
         fails: std::sync::atomic::AtomicBool,
     }
 
-    impl Volume for Counted {
+    impl Volume for CountingVolume {
         fn sync(&self) -> io::Result<()> {
-            self.synced.fetch_add(1, Ordering::Relaxed);
+            self.sync_count.fetch_add(1, Ordering::Relaxed);
             if self.fails.load(Ordering::Relaxed) { Err(io::ErrorKind::Other.into()) } else { Ok(()) }
         }
     }
 
-    fn device() -> (Arc<Counted>, Arc<Device>) {
-        let volume = Arc::new(Counted::default());
-        let crowd = Mutex::new(Crowd { together: true, ..Crowd::default() });
-        (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, synced: Arc::default(), crowd }))
+    fn device() -> (Arc<CountingVolume>, Arc<Device>) {
+        let volume = Arc::new(CountingVolume::default());
+        let queue = Mutex::new(SyncQueue { can_group_sync: true, ..SyncQueue::default() });
+        (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, sync_count: Arc::default(), queue }))
     }
 
     /// Hands in so many syncs, then gives them their turns: what each was told, in the order of their answers.
     fn check(device: &Arc<Device>, syncs: usize, expected: &[(usize, bool)]) {
-        let told: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
+        let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {
-            let told = Arc::clone(&told);
-            device.job(Box::new(move |is_durable| told.lock().unwrap().push((number, is_durable))))
+            let results = Arc::clone(&results);
+            device.job(Box::new(move |is_durable| results.lock().unwrap().push((number, is_durable))))
         };
         let jobs: Vec<Job> = (0..syncs).map(job).collect();
         jobs.into_iter().for_each(|job| job());
-        assert_eq!(*told.lock().unwrap(), expected, "{syncs} syncs");
+        assert_eq!(*results.lock().unwrap(), expected, "{syncs} syncs");
     }
 
     #[test]
-    fn those_that_wait_are_served_by_one() {
+    fn waiting_syncs_share_one_syncfs() {
         let (volume, device) = device();
         check(&device, 2, &[(0, false), (1, false)]);
-        assert_eq!((volume.synced.load(Ordering::Relaxed), device.synced.load(Ordering::Relaxed)), (0, 2));
+        assert_eq!((volume.sync_count.load(Ordering::Relaxed), device.sync_count.load(Ordering::Relaxed)), (0, 2));
         check(&device, 4, &[(0, true), (1, true), (2, true), (3, true)]);
-        assert_eq!((volume.synced.load(Ordering::Relaxed), device.synced.load(Ordering::Relaxed)), (1, 3));
+        assert_eq!((volume.sync_count.load(Ordering::Relaxed), device.sync_count.load(Ordering::Relaxed)), (1, 3));
     }
 
     #[test]
-    fn after_a_failure_everybody_syncs_his_own() {
+    fn files_are_synced_individually_after_a_syncfs_failure() {
         let (volume, device) = device();
         volume.fails.store(true, Ordering::Relaxed);
         let alone = [(0, false), (1, false), (2, false)];
         check(&device, 3, &alone);
         volume.fails.store(false, Ordering::Relaxed);
         check(&device, 3, &alone);
-        assert_eq!(volume.synced.load(Ordering::Relaxed), 1);
+        assert_eq!(volume.sync_count.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn a_job_that_is_dropped_waits_no_more_and_a_panic_is_its_own() {
+    fn dropped_job_leaves_the_queue_and_a_panic_affects_only_its_job() {
         let (_, device) = device();
         drop(device.job(Box::new(|_| panic!("it never had a turn"))));
-        assert!(device.crowd().waiting.is_empty());
-        let (answer, answers) = crossbeam_channel::bounded(2);
+        assert!(device.queue().waiting.is_empty());
+        let (sender, results) = crossbeam_channel::bounded(2);
         let broken = device.job(Box::new(|_| panic!("as a test wants")));
         let others = [1, 2].map(|number| {
-            let answer = answer.clone();
-            device.job(Box::new(move |is_durable| answer.send((number, is_durable)).unwrap()))
+            let sender = sender.clone();
+            device.job(Box::new(move |is_durable| sender.send((number, is_durable)).unwrap()))
         });
         assert!(catch_unwind(AssertUnwindSafe(broken)).is_err());
         others.into_iter().for_each(|job| job());
-        drop(answer);
-        assert_eq!(answers.iter().collect::<Vec<_>>(), [(1, true), (2, true)]);
+        drop(sender);
+        assert_eq!(results.iter().collect::<Vec<_>>(), [(1, true), (2, true)]);
     }
 }

@@ -24,7 +24,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use device::Devices;
-use fair::{Fair, ShareId};
+use fair::{FairScheduler, ShareId};
 
 pub use device::Device;
 
@@ -34,43 +34,43 @@ use super::Disk;
 pub type Job = Box<dyn FnOnce() + Send>;
 
 /// A job with its place in its share; the place is given back when the job has run, panicked or been dropped.
-struct Work {
+struct QueuedJob {
     job: Job,
     /// `None` when the job itself holds it.
-    place: Option<Place>,
+    permit: Option<JobPermit>,
 }
 
 /// Jobs that wait for a thread, and how to wake one.
 struct Queue {
-    fair: Mutex<Fair<Work>>,
+    scheduler: Mutex<FairScheduler<QueuedJob>>,
     limit: usize,
     /// One for each job handed in. A thread that finds nothing to take for it waits for the next.
     wake: Sender<()>,
     /// Threads that run a job now.
     running: AtomicUsize,
     /// Jobs that have run.
-    ended: AtomicU64,
+    completed: AtomicU64,
 }
 
 impl Queue {
-    fn fair(&self) -> MutexGuard<'_, Fair<Work>> {
-        self.fair.lock().unwrap_or_else(PoisonError::into_inner)
+    fn scheduler(&self) -> MutexGuard<'_, FairScheduler<QueuedJob>> {
+        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, (share, work): (ShareId, Work)) {
-        let began = now();
+    fn run(&self, (share, work): (ShareId, QueuedJob)) {
+        let started_at = now();
         self.running.fetch_add(1, Ordering::Relaxed);
         // A panic in a job must not cost the container a thread; whoever waits for the job sees its answer channel closed and fails
         // its own broker.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work.job));
         self.running.fetch_sub(1, Ordering::Relaxed);
-        self.ended.fetch_add(1, Ordering::Relaxed);
+        self.completed.fetch_add(1, Ordering::Relaxed);
         if outcome.is_err() {
             tracing::error!("a job of the i/o pool panicked");
         }
-        let nanos = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.fair().ran(share, nanos);
-        drop(work.place);
+        let nanos = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.scheduler().finish_job(share, nanos);
+        drop(work.permit);
     }
 }
 
@@ -89,7 +89,7 @@ pub struct IoPool {
 /// A job was not taken because the queue or the share is full.
 #[derive(Debug, thiserror::Error)]
 #[error("the I/O pool is full: {waiting} jobs of this broker wait or run, {limit} may")]
-pub struct Full {
+pub struct PoolFull {
     /// Jobs of the share that wait or run.
     pub waiting: usize,
     /// Its limit.
@@ -97,30 +97,30 @@ pub struct Full {
 }
 
 /// A job that was not taken, to be submitted again.
-pub struct Refused {
+pub struct RejectedJob {
     /// Why.
-    pub full: Full,
+    pub full: PoolFull,
     /// The job.
     pub job: Job,
 }
 
 /// One broker's part of the pool.
 #[derive(Clone)]
-pub struct Share {
-    seat: Arc<Seat>,
-    busy: Arc<AtomicUsize>,
+pub struct PoolShare {
+    registration: Arc<ShareRegistration>,
+    in_flight: Arc<AtomicUsize>,
     limit: usize,
 }
 
 /// The share's name in the queue, given back with its last handle.
-struct Seat {
+struct ShareRegistration {
     queue: Arc<Queue>,
     id: ShareId,
 }
 
-impl Drop for Seat {
+impl Drop for ShareRegistration {
     fn drop(&mut self) {
-        self.queue.fair().leave(self.id);
+        self.queue.scheduler().close_share(self.id);
     }
 }
 
@@ -132,20 +132,20 @@ impl IoPool {
     pub fn start(threads: usize, queue_limit: usize) -> io::Result<IoPool> {
         let (threads, limit) = (threads.max(1), queue_limit.max(1));
         let (wake, woken) = bounded::<()>(limit);
-        let (fair, running) = (Mutex::new(Fair::new(threads)), AtomicUsize::new(0));
-        let queue = Arc::new(Queue { fair, limit, wake, running, ended: AtomicU64::new(0) });
+        let (scheduler, running) = (Mutex::new(FairScheduler::new(threads)), AtomicUsize::new(0));
+        let queue = Arc::new(Queue { scheduler, limit, wake, running, completed: AtomicU64::new(0) });
         for number in 0..threads {
             let (queue, woken) = (Arc::downgrade(&queue), woken.clone());
-            thread::Builder::new().name(format!("io-{number}")).spawn(move || serve(&queue, &woken))?;
+            thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &woken))?;
         }
         Ok(IoPool { queue, devices: Arc::default() })
     }
 
     /// A share of this weight that has at most `limit` jobs waiting or running.
     #[must_use]
-    pub fn share(&self, weight: usize, limit: usize) -> Share {
-        let id = self.queue.fair().join(weight);
-        Share { seat: Arc::new(Seat { queue: Arc::clone(&self.queue), id }), busy: Arc::default(), limit: limit.max(1) }
+    pub fn share(&self, weight: usize, limit: usize) -> PoolShare {
+        let id = self.queue.scheduler().add_share(weight);
+        PoolShare { registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id }), in_flight: Arc::default(), limit: limit.max(1) }
     }
 
     /// The device of a path, whose syncs all shares of the pool have in common.
@@ -158,8 +158,8 @@ impl IoPool {
 
     /// Syncs of devices until now. One may have served several brokers.
     #[must_use]
-    pub fn synced(&self) -> u64 {
-        self.devices.synced()
+    pub fn sync_count(&self) -> u64 {
+        self.devices.sync_count()
     }
 
     /// Threads that run a job now.
@@ -170,57 +170,57 @@ impl IoPool {
 
     /// Jobs that have run until now: while this grows, some disk works.
     #[must_use]
-    pub fn ended(&self) -> u64 {
-        self.queue.ended.load(Ordering::Relaxed)
+    pub fn completed_jobs(&self) -> u64 {
+        self.queue.completed.load(Ordering::Relaxed)
     }
 
     /// Jobs that wait for a thread.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.queue.fair().waiting()
+        self.queue.scheduler().waiting()
     }
 }
 
 /// One thread. It keeps the queue alive only while it runs a job.
-fn serve(queue: &std::sync::Weak<Queue>, woken: &Receiver<()>) {
+fn run_worker(queue: &std::sync::Weak<Queue>, woken: &Receiver<()>) {
     while woken.recv().is_ok() {
         let Some(queue) = queue.upgrade() else { return };
         // Also what could not be taken when it was handed in, because its share had all the threads it may have.
         loop {
-            let next = queue.fair().pop();
+            let next = queue.scheduler().pop();
             let Some(next) = next else { break };
             queue.run(next);
         }
     }
 }
 
-impl Share {
+impl PoolShare {
     /// Hands a job to the pool.
     ///
     /// # Errors
-    /// [`Refused`] with the job when the share's limit or the queue's is reached; it may be submitted again later.
-    pub fn submit(&self, job: Job) -> Result<(), Refused> {
-        match self.take_place() {
-            Ok(place) => self.enqueue(Work { job, place: Some(place) }),
-            Err(full) => Err(Refused { full, job }),
+    /// [`RejectedJob`] with the job when the share's limit or the queue's is reached; it may be submitted again later.
+    pub fn submit(&self, job: Job) -> Result<(), RejectedJob> {
+        match self.try_acquire() {
+            Ok(permit) => self.enqueue(QueuedJob { job, permit: Some(permit) }),
+            Err(full) => Err(RejectedJob { full, job }),
         }
     }
 
-    fn take_place(&self) -> Result<Place, Full> {
-        let waiting = self.busy.fetch_add(1, Ordering::AcqRel);
-        let place = Place(Arc::clone(&self.busy));
-        if waiting >= self.limit { Err(Full { waiting, limit: self.limit }) } else { Ok(place) }
+    fn try_acquire(&self) -> Result<JobPermit, PoolFull> {
+        let waiting = self.in_flight.fetch_add(1, Ordering::AcqRel);
+        let permit = JobPermit(Arc::clone(&self.in_flight));
+        if waiting >= self.limit { Err(PoolFull { waiting, limit: self.limit }) } else { Ok(permit) }
     }
 
-    fn enqueue(&self, work: Work) -> Result<(), Refused> {
-        let queue = &self.seat.queue;
+    fn enqueue(&self, work: QueuedJob) -> Result<(), RejectedJob> {
+        let queue = &self.registration.queue;
         {
-            let mut fair = queue.fair();
-            if fair.waiting() >= queue.limit {
-                let full = Full { waiting: self.busy(), limit: self.limit };
-                return Err(Refused { full, job: work.job });
+            let mut scheduler = queue.scheduler();
+            if scheduler.waiting() >= queue.limit {
+                let full = PoolFull { waiting: self.in_flight(), limit: self.limit };
+                return Err(RejectedJob { full, job: work.job });
             }
-            fair.push(self.seat.id, work);
+            scheduler.push(self.registration.id, work);
         }
         // Full: as many threads as there are will look anyway.
         let _full = queue.wake.try_send(());
@@ -230,37 +230,37 @@ impl Share {
     /// Runs a job on the pool and waits for its result.
     ///
     /// # Errors
-    /// [`Full`] as with [`Share::submit`]; also when the job panicked.
-    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Full> {
-        let (answer, result) = tokio::sync::oneshot::channel();
-        let place = self.take_place()?;
+    /// [`PoolFull`] as with [`PoolShare::submit`]; also when the job panicked.
+    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, PoolFull> {
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let permit = self.try_acquire()?;
         let job = Box::new(move || {
             let outcome = job();
             // Before the answer: who has it may hand in the next job at once and must find the place free.
-            drop(place);
+            drop(permit);
             // The caller may have gone; then nobody wants the result.
-            let _unwanted = answer.send(outcome);
+            let _unwanted = sender.send(outcome);
         });
-        self.enqueue(Work { job, place: None }).map_err(|refused| refused.full)?;
-        result.await.map_err(|_| Full { waiting: 0, limit: self.limit })
+        self.enqueue(QueuedJob { job, permit: None }).map_err(|refused| refused.full)?;
+        result.await.map_err(|_| PoolFull { waiting: 0, limit: self.limit })
     }
 
     /// From now on its jobs are for this disk. Should that hang, it leaves threads to others.
-    pub fn settle(&self, device: &Device) {
-        self.seat.queue.fair().settle(self.seat.id, device.id);
+    pub fn set_device(&self, device: &Device) {
+        self.registration.queue.scheduler().set_device(self.registration.id, device.id);
     }
 
     /// Jobs of this share that wait or run.
     #[must_use]
-    pub fn busy(&self) -> usize {
-        self.busy.load(Ordering::Acquire)
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Acquire)
     }
 }
 
 /// Gives the place in the share back, also when the job panics or is dropped unrun.
-struct Place(Arc<AtomicUsize>);
+struct JobPermit(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for JobPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -273,10 +273,10 @@ mod tests {
     use super::*;
 
     /// Never a measure of speed.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_neighbours_job_runs_beside_jobs_that_never_end() {
+    fn blocked_share_does_not_starve_another() {
         let pool = IoPool::start(3, 100).unwrap();
         let (hog, neighbour) = (pool.share(1, 50), pool.share(1, 50));
         let (release, blocked) = bounded::<()>(0);
@@ -287,16 +287,16 @@ mod tests {
         assert!(hog.submit(Box::new(|| {})).is_err_and(|refused| refused.full.limit == 50));
         let (done, ended) = bounded(1);
         assert!(neighbour.submit(Box::new(move || done.send(()).unwrap())).is_ok());
-        assert_eq!(ended.recv_timeout(PATIENCE), Ok(()));
+        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
         drop(release);
         let (done, ended) = bounded(1);
         drop(blocked);
         assert!(neighbour.submit(Box::new(move || done.send(()).unwrap())).is_ok());
-        assert_eq!(ended.recv_timeout(PATIENCE), Ok(()));
+        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
     }
 
     #[test]
-    fn a_job_that_panics_costs_neither_a_thread_nor_its_place() {
+    fn panicking_job_releases_its_thread_and_permit() {
         let pool = IoPool::start(1, 10).unwrap();
         let share = pool.share(1, 1);
         let (done, ended) = bounded(1);
@@ -306,6 +306,6 @@ mod tests {
             job = refused.job;
             thread::yield_now();
         }
-        assert_eq!(ended.recv_timeout(PATIENCE), Ok(()));
+        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
     }
 }

@@ -8,110 +8,110 @@
 //! Two simpler designs cost up to a quarter more CPU: `block_in_place` whenever half of the workers append, and a third
 //! active worker on two cores.
 //!
-//! [`give_up_last_woken`] relies on how tokio's LIFO slot works. The tests of this file fail if an upgrade changes that.
+//! [`flush_lifo_slot`] relies on how tokio's LIFO slot works. The tests of this file fail if an upgrade changes that.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::turns::{keeps_a_task, keeps_no_task, nanos, wake_spent};
+use super::turns::{is_lifo_slot_occupied, mark_lifo_slot_empty, monotonic_nanos, wake_out_of_budget_tasks};
 
 /// How often the spare worker checks for a hung append.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An append that takes longer may never come back.
-const HANGS_AFTER_NANOS: u64 = 50_000_000;
+const HANG_THRESHOLD_NANOS: u64 = 50_000_000;
 /// Looks after which somebody should know: on a busy machine an append may just wait for a processor.
-const TOLD_AFTER: usize = 20;
+const WARN_AFTER_CHECKS: usize = 20;
 
 /// Work under way that a disk may hold up.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct DiskWatchdog {
     /// When each began.
-    began: Mutex<Vec<u64>>,
+    start_times: Mutex<Vec<u64>>,
     /// Some of it hangs, or nobody looks whether it does.
-    hangs: AtomicBool,
+    may_hang: AtomicBool,
     /// There is a thread in reserve.
-    is_prepared: AtomicBool,
+    has_spare_worker: AtomicBool,
 }
 
-impl Waiting {
+impl DiskWatchdog {
     /// Runs `work` on this thread. Other threads may take all its tasks meanwhile; with `hands_on` one is woken even if there are none.
-    pub(super) fn run<T>(&self, hands_on: bool, work: impl FnOnce() -> T) -> T {
-        let began = nanos();
-        self.began().push(began);
-        let _here = Here { waiting: self, began };
-        if self.hangs.load(Ordering::Relaxed) {
+    pub(super) fn run<T>(&self, always_wake_worker: bool, work: impl FnOnce() -> T) -> T {
+        let started_at = monotonic_nanos();
+        self.start_times().push(started_at);
+        let _guard = InFlightGuard { watchdog: self, started_at };
+        if self.may_hang.load(Ordering::Relaxed) {
             return tokio::task::block_in_place(work);
         }
-        if self.is_prepared.load(Ordering::Relaxed) {
-            wake_spent();
-            if hands_on || keeps_a_task() {
-                give_up_last_woken();
+        if self.has_spare_worker.load(Ordering::Relaxed) {
+            wake_out_of_budget_tasks();
+            if always_wake_worker || is_lifo_slot_occupied() {
+                flush_lifo_slot();
             }
         }
         work()
     }
 
     /// A thread is about to be kept in reserve.
-    pub(super) fn prepare(&self) {
-        self.is_prepared.store(true, Ordering::Relaxed);
-        self.hangs.store(true, Ordering::Relaxed);
+    pub(super) fn enable(&self) {
+        self.has_spare_worker.store(true, Ordering::Relaxed);
+        self.may_hang.store(true, Ordering::Relaxed);
     }
 
     /// Waits while something hangs.
-    pub(super) async fn moved_on(&self) {
-        let mut looks = 0;
-        while self.is_any_late() {
-            looks += 1;
-            if looks == TOLD_AFTER {
+    pub(super) async fn wait_until_recovered(&self) {
+        let mut checks = 0;
+        while self.is_any_overdue() {
+            checks += 1;
+            if checks == WARN_AFTER_CHECKS {
                 tracing::warn!(
                     "a disk hangs: an append has not come back; a thread in reserve serves the others meanwhile"
                 );
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
-        if looks >= TOLD_AFTER {
+        if checks >= WARN_AFTER_CHECKS {
             tracing::info!("no disk hangs any more");
         }
     }
 
     /// Whether something hangs. If not, the caller has to look again soon, from a thread that runs no other task.
-    pub(super) fn look(&self) -> bool {
-        let hangs = self.is_any_late();
-        self.hangs.store(hangs, Ordering::Relaxed);
+    pub(super) fn check(&self) -> bool {
+        let hangs = self.is_any_overdue();
+        self.may_hang.store(hangs, Ordering::Relaxed);
         hangs
     }
 
-    fn is_any_late(&self) -> bool {
-        let now = nanos();
-        self.began().iter().any(|began| now.saturating_sub(*began) > HANGS_AFTER_NANOS)
+    fn is_any_overdue(&self) -> bool {
+        let now = monotonic_nanos();
+        self.start_times().iter().any(|started_at| now.saturating_sub(*started_at) > HANG_THRESHOLD_NANOS)
     }
 
-    fn began(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.began.lock().unwrap_or_else(PoisonError::into_inner)
+    fn start_times(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.start_times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The runtime keeps the task that was woken last for the thread that woke it, where no other thread finds it; it may be one that all brokers
 /// share. An empty task takes its place, and the runtime wakes a second thread for the two.
 #[expect(clippy::disallowed_methods, reason = "it does nothing and is nobody's")]
-pub(super) fn give_up_last_woken() {
+pub(super) fn flush_lifo_slot() {
     drop(tokio::spawn(async {}));
-    keeps_no_task();
+    mark_lifo_slot_empty();
 }
 
 /// Work that is under way until this is dropped, however it ends.
-struct Here<'a> {
-    waiting: &'a Waiting,
-    began: u64,
+struct InFlightGuard<'a> {
+    watchdog: &'a DiskWatchdog,
+    started_at: u64,
 }
 
-impl Drop for Here<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        let mut under_way = self.waiting.began();
+        let mut start_times = self.watchdog.start_times();
         // Another one of the same nanosecond is as good.
-        if let Some(place) = under_way.iter().position(|began| *began == self.began) {
-            under_way.swap_remove(place);
+        if let Some(index) = start_times.iter().position(|started_at| *started_at == self.started_at) {
+            start_times.swap_remove(index);
         }
     }
 }
@@ -124,75 +124,75 @@ mod tests {
     use super::*;
 
     /// Never a measure of speed.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-    async fn keep_reserve(tasks: &Tasks) {
-        tasks.keep_reserve();
-        while tasks.waiting.hangs.load(Ordering::Relaxed) {
+    async fn start_spare_worker(tasks: &Tasks) {
+        tasks.start_spare_worker();
+        while tasks.disk_watchdog.may_hang.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
     /// Three times as many disks hang as threads run tasks.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-    async fn disks_that_hang_leave_threads_to_others() {
+    async fn hung_disks_do_not_block_other_tasks() {
         const DISKS: usize = 6;
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
-        keep_reserve(&tasks).await;
+        start_spare_worker(&tasks).await;
         let (hangs, hanging) = mpsc::channel();
-        let move_on = Arc::new(Barrier::new(DISKS + 1));
+        let release = Arc::new(Barrier::new(DISKS + 1));
         for _ in 0..DISKS {
-            let (own, hangs, move_on) = (tasks.clone(), hangs.clone(), Arc::clone(&move_on));
+            let (own_tasks, hangs, release) = (tasks.clone(), hangs.clone(), Arc::clone(&release));
             let append = move || {
                 hangs.send(()).unwrap();
-                move_on.wait();
+                release.wait();
             };
-            drop(tasks.spawn(TaskKind::Load, &owner, async move { own.wait_for_disk(append) }));
+            drop(tasks.spawn(TaskKind::Load, &owner, async move { own_tasks.run_disk_io(append) }));
         }
         (0..DISKS).for_each(|_| hanging.recv().unwrap());
         assert_eq!(tasks.spawn(TaskKind::Load, &owner, async { "runs" }).await.unwrap(), Ok("runs"));
-        move_on.wait();
+        release.wait();
         tasks.cancel();
         tasks.ended().await;
-        assert!(tasks.waiting.began().is_empty());
+        assert!(tasks.disk_watchdog.start_times().is_empty());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-    async fn who_was_woken_right_before_does_not_wait_too() {
+    async fn task_in_the_lifo_slot_is_not_blocked_by_a_hung_disk() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
-        keep_reserve(&tasks).await;
+        start_spare_worker(&tasks).await;
         for round in 0..20 {
             let (wake, woken) = tokio::sync::oneshot::channel();
-            let (news, heard) = mpsc::channel();
+            let (sender, receiver) = mpsc::channel();
             drop(tasks.spawn(TaskKind::Load, &owner, async move {
-                news.send("waits").unwrap();
+                sender.send("waits").unwrap();
                 woken.await.unwrap();
-                news.send("runs").unwrap();
+                sender.send("runs").unwrap();
             }));
-            assert_eq!(heard.recv(), Ok("waits"));
-            let own = tasks.clone();
+            assert_eq!(receiver.recv(), Ok("waits"));
+            let own_tasks = tasks.clone();
             let hangs = tasks.spawn(TaskKind::Load, &owner, async move {
                 wake.send(()).unwrap();
-                let wait = || heard.recv_timeout(PATIENCE);
-                if round % 2 == 0 { own.wait_for_disk(wait) } else { own.wait_for_disk_quietly(wait) }
+                let wait = || receiver.recv_timeout(TEST_TIMEOUT);
+                if round % 2 == 0 { own_tasks.run_disk_io(wait) } else { own_tasks.run_disk_io_at_low_load(wait) }
             });
             assert_eq!(hangs.await.unwrap(), Ok(Ok("runs")));
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn who_has_used_up_its_budget_right_before_does_not_wait_too() {
+    async fn task_out_of_coop_budget_is_not_blocked_by_a_hung_disk() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
-        keep_reserve(&tasks).await;
-        let own = tasks.clone();
+        start_spare_worker(&tasks).await;
+        let own_tasks = tasks.clone();
         let busy = tasks.spawn(TaskKind::Load, &Arc::clone(&owner), async move {
-            let ((news, heard), disk) = (mpsc::channel(), own.clone());
-            let append = async move { disk.wait_for_disk_quietly(move || heard.recv_timeout(PATIENCE)) };
-            let hangs = own.spawn(TaskKind::Load, &owner, append);
+            let ((sender, receiver), disk) = (mpsc::channel(), own_tasks.clone());
+            let append = async move { disk.run_disk_io_at_low_load(move || receiver.recv_timeout(TEST_TIMEOUT)) };
+            let hangs = own_tasks.spawn(TaskKind::Load, &owner, append);
             for _ in 0..1_000 {
                 tokio::task::coop::consume_budget().await;
             }
-            news.send("runs").unwrap();
+            sender.send("runs").unwrap();
             hangs.await.unwrap().unwrap()
         });
         assert_eq!(busy.await.unwrap(), Ok(Ok("runs")));

@@ -8,45 +8,45 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 /// How far a share may be ahead of one that waits; about what a neighbour waits for at most, beside the tasks that are running.
-const AHEAD_NANOS: u64 = 500_000;
-/// More than this nobody saves up who wants little. It is more than [`AHEAD_NANOS`], so they come first.
-const SAVED_MAX_NANOS: u64 = 1_000_000;
+const LEAD_MAX_NANOS: u64 = 500_000;
+/// More than this nobody saves up who wants little. It is more than [`LEAD_MAX_NANOS`], so they come first.
+const CREDIT_MAX_NANOS: u64 = 1_000_000;
 /// More than this nobody owes who had a thread while the others wanted none.
-const OWED_MAX_NANOS: u64 = 10_000_000;
+const DEBT_MAX_NANOS: u64 = 10_000_000;
 /// A task that seems to run longer was not running: the kernel had given its processor to somebody else.
 const RUN_MAX_NANOS: u64 = 500_000;
 /// A share looks at the clocks of the others so often.
-const LOOK_NANOS: u64 = 100_000;
+const CHECK_INTERVAL_NANOS: u64 = 100_000;
 
 /// All shares of one runtime.
 #[derive(Debug, Default)]
-pub(super) struct Shares {
-    all: RwLock<Vec<Weak<Share>>>,
+pub(super) struct CpuShares {
+    all: RwLock<Vec<Weak<CpuShare>>>,
     /// How many there are: asked at every turn, so without the lock.
     count: AtomicUsize,
 }
 
 /// The tasks of one broker.
 #[derive(Debug)]
-pub(super) struct Share {
-    shares: Arc<Shares>,
+pub(super) struct CpuShare {
+    shares: Arc<CpuShares>,
     weight: u64,
     /// Nanoseconds its tasks ran, divided by the weight.
-    clock: AtomicU64,
+    virtual_time: AtomicU64,
     /// Tasks that were woken and have not run since.
     waiting: AtomicUsize,
     /// When the clocks are compared again.
-    look_at: AtomicU64,
+    next_check_at: AtomicU64,
 }
 
-impl Shares {
-    pub(super) fn join(self: &Arc<Shares>, weight: usize) -> Arc<Share> {
-        let share = Arc::new(Share {
+impl CpuShares {
+    pub(super) fn add_share(self: &Arc<CpuShares>, weight: usize) -> Arc<CpuShare> {
+        let share = Arc::new(CpuShare {
             shares: Arc::clone(self),
             weight: u64::try_from(weight).unwrap_or(u64::MAX).max(1),
-            clock: AtomicU64::new(0),
+            virtual_time: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
-            look_at: AtomicU64::new(0),
+            next_check_at: AtomicU64::new(0),
         });
         self.count.fetch_add(1, Relaxed);
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
@@ -56,21 +56,21 @@ impl Shares {
     }
 
     /// The clock that is behind all others of those that wait beside `share`.
-    fn lowest_beside(&self, share: &Share) -> Option<u64> {
+    fn min_time_of_waiting_others(&self, share: &CpuShare) -> Option<u64> {
         let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
         let others = all.iter().filter_map(Weak::upgrade).filter(|other| !std::ptr::eq(&raw const **other, share));
-        others.filter(|other| other.has_waiting()).map(|other| other.clock.load(Relaxed)).min()
+        others.filter(|other| other.has_waiting()).map(|other| other.virtual_time.load(Relaxed)).min()
     }
 }
 
-impl Share {
+impl CpuShare {
     /// A task of it was woken.
-    pub(super) fn waits(&self) {
+    pub(super) fn add_waiting(&self) {
         self.waiting.fetch_add(1, Relaxed);
     }
 
     /// A task that was woken runs, or never will.
-    pub(super) fn waits_no_more(&self) {
+    pub(super) fn remove_waiting(&self) {
         self.waiting.fetch_sub(1, Relaxed);
     }
 
@@ -86,31 +86,31 @@ impl Share {
 
     /// Whether a task may run at `now`, a time in nanoseconds. If not, it is to ask again after all others of its thread's queue.
     pub(super) fn may_run(&self, now: u64) -> bool {
-        if now < self.look_at.load(Relaxed) {
+        if now < self.next_check_at.load(Relaxed) {
             return true;
         }
-        let clock = self.clock.load(Relaxed);
-        if let Some(lowest) = self.shares.lowest_beside(self) {
-            let fair = clock.clamp(lowest.saturating_sub(SAVED_MAX_NANOS), lowest + OWED_MAX_NANOS);
-            if fair != clock {
+        let virtual_time = self.virtual_time.load(Relaxed);
+        if let Some(lowest) = self.shares.min_time_of_waiting_others(self) {
+            let clamped = virtual_time.clamp(lowest.saturating_sub(CREDIT_MAX_NANOS), lowest + DEBT_MAX_NANOS);
+            if clamped != virtual_time {
                 // What was added meanwhile may be lost.
-                self.clock.store(fair, Relaxed);
+                self.virtual_time.store(clamped, Relaxed);
             }
-            if fair > lowest + AHEAD_NANOS {
+            if clamped > lowest + LEAD_MAX_NANOS {
                 return false;
             }
         }
-        self.look_at.store(now + LOOK_NANOS, Relaxed);
+        self.next_check_at.store(now + CHECK_INTERVAL_NANOS, Relaxed);
         true
     }
 
     /// A task has run for so long.
-    pub(super) fn ran(&self, nanos: u64) {
-        self.clock.fetch_add(nanos.min(RUN_MAX_NANOS) / self.weight, Relaxed);
+    pub(super) fn charge(&self, nanos: u64) {
+        self.virtual_time.fetch_add(nanos.min(RUN_MAX_NANOS) / self.weight, Relaxed);
     }
 }
 
-impl Drop for Share {
+impl Drop for CpuShare {
     fn drop(&mut self) {
         self.shares.count.fetch_sub(1, Relaxed);
     }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     /// What putting a task off takes.
-    const PUT_OFF_NANOS: u64 = 200;
+    const DEFER_NANOS: u64 = 200;
     const SECOND: u64 = 1_000_000_000;
 
     /// The tasks of a share: how long each runs, and how long it rests before it wants to run again.
@@ -131,51 +131,51 @@ mod tests {
     struct Load {
         weight: usize,
         tasks: usize,
-        runs: u64,
-        rests: u64,
+        run_nanos: u64,
+        sleep_nanos: u64,
     }
 
-    const fn busy(weight: usize, tasks: usize, runs: u64) -> Load {
-        Load { weight, tasks, runs, rests: 0 }
+    const fn busy(weight: usize, tasks: usize, run_nanos: u64) -> Load {
+        Load { weight, tasks, run_nanos, sleep_nanos: 0 }
     }
 
     /// One thread with a queue of tasks for a second: each share's per cent of the time, and the longest wait of its tasks.
     fn run(loads: &[Load]) -> Vec<(u64, u64)> {
-        let shares = Arc::new(Shares::default());
-        let members: Vec<_> = loads.iter().map(|load| shares.join(load.weight)).collect();
+        let shares = Arc::new(CpuShares::default());
+        let members: Vec<_> = loads.iter().map(|load| shares.add_share(load.weight)).collect();
         let tasks = |(share, load): (usize, &Load)| std::iter::repeat_n((0, share), load.tasks);
-        let mut resting: Vec<(u64, usize)> = loads.iter().enumerate().flat_map(tasks).collect();
+        let mut sleeping: Vec<(u64, usize)> = loads.iter().enumerate().flat_map(tasks).collect();
         let (mut queue, mut now) = (VecDeque::new(), 0);
-        let (mut had, mut turns) = (vec![(0, 0); loads.len()], 0);
+        let (mut usage, mut turns) = (vec![(0, 0); loads.len()], 0);
         while now < SECOND {
-            for (since, share) in resting.extract_if(.., |(at, _)| *at <= now) {
-                members[share].waits();
+            for (since, share) in sleeping.extract_if(.., |(at, _)| *at <= now) {
+                members[share].add_waiting();
                 queue.push_back((since, share, None));
             }
-            let Some((since, share, put_off)) = queue.pop_front() else {
-                now = resting.iter().map(|(at, _)| *at).min().unwrap();
+            let Some((since, share, deferred_at)) = queue.pop_front() else {
+                now = sleeping.iter().map(|(at, _)| *at).min().unwrap();
                 continue;
             };
-            if put_off != Some(turns) && !members[share].may_run(now) {
+            if deferred_at != Some(turns) && !members[share].may_run(now) {
                 queue.push_back((since, share, Some(turns)));
-                now += PUT_OFF_NANOS;
+                now += DEFER_NANOS;
                 continue;
             }
             turns += 1;
-            members[share].waits_no_more();
-            let Load { runs, rests, .. } = loads[share];
-            members[share].ran(runs);
-            had[share] = (had[share].0 + runs, had[share].1.max(now - since));
-            now += runs;
-            resting.push((now + rests, share));
+            members[share].remove_waiting();
+            let Load { run_nanos, sleep_nanos, .. } = loads[share];
+            members[share].charge(run_nanos);
+            usage[share] = (usage[share].0 + run_nanos, usage[share].1.max(now - since));
+            now += run_nanos;
+            sleeping.push((now + sleep_nanos, share));
         }
-        had.into_iter().map(|(time, wait)| ((time + SECOND / 200) / (SECOND / 100), wait)).collect()
+        usage.into_iter().map(|(time, wait)| ((time + SECOND / 200) / (SECOND / 100), wait)).collect()
     }
 
     fn check(loads: &[Load], per_cent: &[u64]) {
-        let had: Vec<u64> = run(loads).into_iter().map(|(time, _)| time).collect();
-        let is_near = had.iter().zip(per_cent).all(|(had, wanted)| had.abs_diff(*wanted) <= 2);
-        assert!(is_near, "{had:?} instead of {per_cent:?}");
+        let usage: Vec<u64> = run(loads).into_iter().map(|(time, _)| time).collect();
+        let is_near = usage.iter().zip(per_cent).all(|(usage, wanted)| usage.abs_diff(*wanted) <= 2);
+        assert!(is_near, "{usage:?} instead of {per_cent:?}");
     }
 
     #[test]
@@ -187,30 +187,30 @@ mod tests {
         check(&[busy(1, 4, 100_000), busy(2, 16, 50_000), busy(5, 8, 100_000)], &[12, 25, 62]);
     }
 
-    const LIGHT: Load = Load { weight: 1, tasks: 2, runs: 20_000, rests: 2_000_000 };
+    const LIGHT: Load = Load { weight: 1, tasks: 2, run_nanos: 20_000, sleep_nanos: 2_000_000 };
 
     #[test]
-    fn what_one_does_not_want_the_others_have() {
+    fn unused_time_goes_to_other_shares() {
         check(&[busy(1, 16, 100_000), LIGHT], &[98, 2]);
         check(&[busy(1, 16, 100_000)], &[100]);
     }
 
     #[test]
-    fn who_wants_little_comes_first() {
+    fn lightly_loaded_share_runs_first() {
         for tasks in [16, 200] {
             let waited = run(&[busy(1, tasks, 100_000), LIGHT])[1].1;
-            assert!(waited <= AHEAD_NANOS + 2 * LOOK_NANOS, "{waited} ns beside {tasks} tasks");
+            assert!(waited <= LEAD_MAX_NANOS + 2 * CHECK_INTERVAL_NANOS, "{waited} ns beside {tasks} tasks");
         }
     }
 
     #[test]
-    fn what_one_had_alone_is_soon_forgotten() {
-        let shares = Arc::new(Shares::default());
-        let (early, late) = (shares.join(1), shares.join(1));
-        (0..20_000).for_each(|_| early.ran(RUN_MAX_NANOS));
-        late.waits();
+    fn debt_from_running_alone_is_capped() {
+        let shares = Arc::new(CpuShares::default());
+        let (early, late) = (shares.add_share(1), shares.add_share(1));
+        (0..20_000).for_each(|_| early.charge(RUN_MAX_NANOS));
+        late.add_waiting();
         let turns = (0..).take_while(|turn| {
-            late.ran(100_000);
+            late.charge(100_000);
             !early.may_run(turn * 100_000)
         });
         assert_eq!(turns.count(), 95);

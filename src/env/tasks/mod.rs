@@ -19,9 +19,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use disk::Waiting;
-use fair::{Share, Shares};
-use turns::InTurn;
+use disk::DiskWatchdog;
+use fair::{CpuShare, CpuShares};
+use turns::FairTask;
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
 /// What a task is for; the closed list of all tasks of the process.
@@ -70,10 +70,10 @@ pub enum TaskKind {
 pub struct Tasks {
     tracker: TaskTracker,
     stop: CancellationToken,
-    shares: Arc<Shares>,
-    waiting: Arc<Waiting>,
+    shares: Arc<CpuShares>,
+    disk_watchdog: Arc<DiskWatchdog>,
     /// Whose time its tasks take; the process' own tasks take nobody's.
-    share: Option<Arc<Share>>,
+    share: Option<Arc<CpuShare>>,
 }
 
 impl Default for Tasks {
@@ -98,8 +98,8 @@ impl Tasks {
     /// No tasks yet.
     #[must_use]
     pub fn new() -> Tasks {
-        let (shares, waiting) = (Arc::default(), Arc::default());
-        Tasks { tracker: TaskTracker::new(), stop: CancellationToken::new(), shares, waiting, share: None }
+        let (shares, disk_watchdog) = (Arc::default(), Arc::default());
+        Tasks { tracker: TaskTracker::new(), stop: CancellationToken::new(), shares, disk_watchdog, share: None }
     }
 
     /// A group of tasks that ends when this one does, and that can be ended alone.
@@ -111,8 +111,8 @@ impl Tasks {
     /// The same group for one of several owners: while threads are short, the tasks that are started by it have a share of them by this weight,
     /// however many they are. So have those of its children.
     #[must_use]
-    pub fn of_share(&self, weight: usize) -> Tasks {
-        Tasks { share: Some(self.shares.join(weight)), ..self.clone() }
+    pub fn with_cpu_share(&self, weight: usize) -> Tasks {
+        Tasks { share: Some(self.shares.add_share(weight)), ..self.clone() }
     }
 
     /// Asks all tasks to end.
@@ -139,25 +139,25 @@ impl Tasks {
 
     /// Whether other tasks of the same owner were woken and wait for a thread.
     #[must_use]
-    pub fn others_wait(&self) -> bool {
+    pub fn has_waiting_tasks(&self) -> bool {
         self.share.as_ref().is_none_or(|share| share.has_waiting())
     }
 
     /// Runs work on the thread of the task that asks, for which a disk may let it wait. However long that takes, other tasks run on if a thread
     /// is kept in reserve by the same [`Tasks`] or one that it is a child of.
-    pub fn wait_for_disk<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.waiting.run(true, work)
+    pub fn run_disk_io<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.disk_watchdog.run(true, work)
     }
 
     /// The same for a moment at which there is little to do: no other thread is woken, unless this one keeps a task from the others.
-    pub fn wait_for_disk_quietly<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.waiting.run(false, work)
+    pub fn run_disk_io_at_low_load<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.disk_watchdog.run(false, work)
     }
 
     /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per runtime,
     /// which needs one more worker than are to run tasks.
-    pub fn keep_reserve(&self) {
-        reserve::keep(Arc::clone(&self.waiting));
+    pub fn start_spare_worker(&self) {
+        reserve::start(Arc::clone(&self.disk_watchdog));
     }
 
     /// Starts a task; a panic in it is caught, logged and returned to whoever joins it.
@@ -175,9 +175,9 @@ impl Tasks {
         &self,
         kind: TaskKind,
         owner: Arc<str>,
-        task: Boxed<T>,
+        task: BoxedTask<T>,
     ) -> JoinHandle<Result<T, Panicked>> {
-        let task = InTurn::new(CatchPanic(task), self.share.clone());
+        let task = FairTask::new(CatchPanic(task), self.share.clone());
         tokio::spawn(self.tracker.track_future(async move {
             task.await.map_err(|message| {
                 tracing::error!(?kind, %owner, message, "task panicked");
@@ -187,10 +187,10 @@ impl Tasks {
     }
 }
 
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxedTask<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Polls a future and turns its panic into an error.
-struct CatchPanic<T>(Boxed<T>);
+struct CatchPanic<T>(BoxedTask<T>);
 
 impl<T> Future for CatchPanic<T> {
     type Output = Result<T, String>;

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::disk::{CHECK_INTERVAL, Waiting, give_up_last_woken};
-use super::turns::wake_spent;
+use super::disk::{CHECK_INTERVAL, DiskWatchdog, flush_lifo_slot};
+use super::turns::wake_out_of_budget_tasks;
 
 /// How long the other workers may take to steal the tasks of the thread that is about to block.
 const HAND_OVER_MILLIS: usize = 10;
 
 /// Starts the watchdog on the caller's runtime.
-pub(super) fn keep(disks: Arc<Waiting>) {
+pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
     // A runtime that shuts down drops its tasks and then joins its threads. Dropping this task disconnects the
     // channel, which releases the blocked thread.
     let (alive, shutdown) = crossbeam_channel::bounded::<Infallible>(0);
@@ -30,18 +30,18 @@ pub(super) fn keep(disks: Arc<Waiting>) {
         let _alive = alive;
         std::future::pending::<()>().await;
     });
-    disks.prepare();
+    watchdog.enable();
     tokio::spawn(async move {
         loop {
             while !hand_over() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            while !disks.look() {
+            while !watchdog.check() {
                 if shutdown.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                     return;
                 }
             }
-            disks.moved_on().await;
+            watchdog.wait_until_recovered().await;
         }
     });
 }
@@ -49,9 +49,9 @@ pub(super) fn keep(disks: Arc<Waiting>) {
 /// Returns whether other workers have stolen all tasks of this thread, so that the caller may block it. They steal the
 /// oldest task first, and the worker that is woken for that polls sockets and timers from then on.
 fn hand_over() -> bool {
-    wake_spent();
+    wake_out_of_budget_tasks();
     let last = tokio::spawn(async {});
-    give_up_last_woken();
+    flush_lifo_slot();
     (0..HAND_OVER_MILLIS).any(|_| {
         std::thread::sleep(Duration::from_millis(1));
         last.is_finished()

@@ -13,7 +13,7 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::sys_flag::perm;
 
 /// `RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(120);
+pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a broker says about itself (`RegisterBrokerRequestHeader` and its body).
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -52,7 +52,7 @@ pub struct Registered {
     /// Brokers to be told about the new lowest id.
     pub notify: Option<MinBrokerChanged>,
     /// The broker was not known before.
-    pub first: bool,
+    pub is_new: bool,
     /// Another live address holds this id with a newer state version; the registration was ignored (Java answers success).
     pub outdated: bool,
 }
@@ -124,20 +124,20 @@ impl Table {
     ) -> Result<Registered, Refused> {
         // Brokers derive the names of retry topics without a limit. Such a topic gets no route, and the others keep theirs.
         registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
-        self.admit(&registration)?;
+        self.validate(&registration)?;
         if self.is_outdated(&registration) {
-            self.drop_address(&registration.name, &registration.address);
+            self.remove_address(&registration.name, &registration.address);
             return Ok(Registered { outdated: true, ..Registered::default() });
         }
 
         let lowest_before = self.groups.get(registration.name.as_str()).and_then(Group::lowest_id);
         let known_version = self.known_version(&registration);
-        let (name, first) = self.put_member(&registration, connection, now);
+        let (name, is_new) = self.put_member(&registration, connection, now);
         let group = &self.groups[&name];
-        let gives_topics = registration.id == MASTER
+        let provides_topics = registration.id == MASTER
             || (registration.acting_master.is_some() && group.lowest_id() == Some(registration.id));
-        if gives_topics {
-            let changed = first || known_version != Some(registration.version);
+        if provides_topics {
+            let changed = is_new || known_version != Some(registration.version);
             self.put_topics(&name, &registration, changed, rules);
         }
 
@@ -150,10 +150,10 @@ impl Table {
             .then(|| group.members.get(&MASTER))
             .flatten()
             .map(|master| (master.address.clone(), master.ha_address.clone()));
-        Ok(Registered { master, notify, first, outdated: false })
+        Ok(Registered { master, notify, is_new, outdated: false })
     }
 
-    fn admit(&self, registration: &Registration) -> Result<(), Refused> {
+    fn validate(&self, registration: &Registration) -> Result<(), Refused> {
         let names = [
             ("clusterName", &registration.cluster),
             ("brokerName", &registration.name),
@@ -179,36 +179,36 @@ impl Table {
         if !known && registration.topics.len() == 1 {
             return Err(Refused::SingleTopic { name: registration.name.clone(), id: registration.id });
         }
-        if !known && self.members >= self.limits.members {
+        if !known && self.member_count >= self.limits.members {
             return Err(Refused::TooManyBrokers { limit: self.limits.members });
         }
-        self.admit_queues(registration)
+        self.check_queue_limit(registration)
     }
 
-    fn admit_queues(&self, registration: &Registration) -> Result<(), Refused> {
-        let room = self.limits.queues.saturating_sub(self.queues);
-        if registration.topics.len() <= room {
+    fn check_queue_limit(&self, registration: &Registration) -> Result<(), Refused> {
+        let capacity = self.limits.queues.saturating_sub(self.queue_count);
+        if registration.topics.len() <= capacity {
             return Ok(());
         }
-        let has = |topic: &str| {
+        let is_registered = |topic: &str| {
             self.topics.get(topic).is_some_and(|topic| topic.queues.contains_key(registration.name.as_str()))
         };
-        let fresh = registration.topics.iter().filter(|(topic, config)| !has(topic_name(topic, config))).count();
-        if fresh > room { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
+        let new_topics = registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
+        if new_topics > capacity { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 
     /// The master whose place a registration would take without being newer than it: neither by its state version (a term or an epoch), nor
     /// because a slave of the name was elected or acts.
     #[must_use]
-    pub fn rival(&self, registration: &Registration) -> Option<&str> {
+    pub fn conflicting_master(&self, registration: &Registration) -> Option<&str> {
         let group = self.groups.get(registration.name.as_str())?;
         let holder = group.members.get(&MASTER).filter(|_| registration.id == MASTER)?;
         let was_slave =
             group.members.iter().any(|(id, member)| *id != MASTER && member.address == registration.address);
-        let is_rival = holder.address != registration.address
+        let is_conflict = holder.address != registration.address
             && holder.version.state_version == registration.version.state_version
             && !was_slave;
-        is_rival.then_some(&*holder.address)
+        is_conflict.then_some(&*holder.address)
     }
 
     /// Whether the id is held by another address whose state version is newer: then the registrant lost an election.
@@ -227,12 +227,12 @@ impl Table {
     }
 
     /// Removes what is registered under this address, leaving the holder of the newer state version alone.
-    fn drop_address(&mut self, name: &str, address: &str) {
+    fn remove_address(&mut self, name: &str, address: &str) {
         let Some(group) = self.groups.get_mut(name) else { return };
         let before = group.members.len();
         group.members.retain(|_, member| member.address != address);
         assert!(!group.members.is_empty(), "the holder of the newer version has another address");
-        self.members -= before - group.members.len();
+        self.member_count -= before - group.members.len();
         self.revision += 1;
     }
 
@@ -243,7 +243,7 @@ impl Table {
             ha_address: registration.ha_address.clone(),
             version: registration.version,
             last_seen: now,
-            timeout: registration.heartbeat_timeout.unwrap_or(SILENCE_MAX),
+            timeout: registration.heartbeat_timeout.unwrap_or(DEFAULT_HEARTBEAT_TIMEOUT),
             connection,
             filter_servers: registration.filter_servers.clone(),
         };
@@ -266,10 +266,10 @@ impl Table {
         let before = group.members.len();
         group.members.retain(|id, other| other.address != member.address || *id == registration.id);
         changed |= before != group.members.len();
-        self.members -= before - group.members.len();
+        self.member_count -= before - group.members.len();
         let previous = group.members.insert(registration.id, member);
         if previous.is_none() {
-            self.members += 1;
+            self.member_count += 1;
         }
         changed |= previous.as_ref().is_none_or(|previous| {
             previous.address != registration.address || previous.filter_servers != registration.filter_servers
@@ -280,7 +280,7 @@ impl Table {
 
     fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, changed: bool, rules: &Rules) {
         if rules.delete_topic_with_registration && registration.mappings.is_empty() {
-            self.keep_topics(name, &registration.topics);
+            self.retain_topics(name, &registration.topics);
         }
         // The slave with the lowest id stands in for a master that is gone; what it serves can only be read.
         let read_only = registration.id != MASTER && self.groups[name].acting_master;
@@ -316,7 +316,7 @@ impl Table {
         match entry.queues.get_mut(broker) {
             None => {
                 entry.queues.insert(Arc::clone(broker), queues);
-                self.queues += 1;
+                self.queue_count += 1;
                 self.revision += 1;
             }
             Some(known) => {
@@ -329,16 +329,16 @@ impl Table {
     }
 
     /// Removes the broker's topics that are not among these.
-    fn keep_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
+    fn retain_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
         let named: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
-        let before = self.queues;
+        let before = self.queue_count;
         for (topic, entry) in &mut self.topics {
             if !named.contains(&**topic) && entry.queues.remove(name).is_some() {
                 entry.mappings.remove(name);
-                self.queues -= 1;
+                self.queue_count -= 1;
             }
         }
-        if self.queues != before {
+        if self.queue_count != before {
             self.topics.retain(|_, entry| !entry.queues.is_empty());
             self.revision += 1;
         }

@@ -108,29 +108,29 @@ impl Table {
         members.map(|member| member.last_seen.saturating_add(member.timeout)).min()
     }
 
-    fn remove(&mut self, rules: &Rules, leaves: impl Fn(&GroupName<'_>, &Member) -> bool) -> Removed {
+    fn remove(&mut self, rules: &Rules, should_remove: impl Fn(&GroupName<'_>, &Member) -> bool) -> Removed {
         let mut removed = Removed::default();
-        let mut gone: Vec<Arc<str>> = Vec::new();
+        let mut empty_groups: Vec<Arc<str>> = Vec::new();
         let mut masterless: Vec<Arc<str>> = Vec::new();
         for (name, group) in &mut self.groups {
             let lowest_before = group.lowest_id();
             let identity = GroupName { cluster: &group.cluster, name };
-            let mut left: Vec<(BrokerId, String)> = Vec::new();
+            let mut departed: Vec<(BrokerId, String)> = Vec::new();
             group.members.retain(|id, member| {
-                let leaving = leaves(&identity, member);
+                let leaving = should_remove(&identity, member);
                 if leaving {
-                    left.push((*id, std::mem::take(&mut member.address)));
+                    departed.push((*id, std::mem::take(&mut member.address)));
                 }
                 !leaving
             });
-            let Some((first_id, first_address)) = left.first().cloned() else { continue };
-            self.members -= left.len();
-            for (id, address) in left {
+            let Some((first_id, first_address)) = departed.first().cloned() else { continue };
+            self.member_count -= departed.len();
+            for (id, address) in departed {
                 let identity = BrokerIdentity { cluster: group.cluster.clone(), name: (**name).to_owned(), id };
                 removed.brokers.push((identity, address));
             }
             if group.members.is_empty() {
-                gone.push(Arc::clone(name));
+                empty_groups.push(Arc::clone(name));
             } else if group.acting_master {
                 let push = Some(first_id) == lowest_before && rules.notify_min_broker_id_changed;
                 removed.notify.extend(push.then(|| MinBrokerChanged::offline(name, group, first_address)).flatten());
@@ -140,29 +140,29 @@ impl Table {
             }
         }
         self.revision += u64::from(!removed.brokers.is_empty());
-        self.forget(&gone);
-        self.wipe_writes(&masterless);
+        self.remove_groups(&empty_groups);
+        self.wipe_write_permission(&masterless);
         removed
     }
 
     /// Takes the queues of groups without members along.
-    fn forget(&mut self, gone: &[Arc<str>]) {
-        if gone.is_empty() {
+    fn remove_groups(&mut self, empty_groups: &[Arc<str>]) {
+        if empty_groups.is_empty() {
             return;
         }
-        for name in gone {
+        for name in empty_groups {
             self.groups.remove(name);
         }
         for topic in self.topics.values_mut() {
-            for name in gone {
-                self.queues -= usize::from(topic.queues.remove(name).is_some());
+            for name in empty_groups {
+                self.queue_count -= usize::from(topic.queues.remove(name).is_some());
             }
         }
         self.topics.retain(|_, topic| !topic.queues.is_empty());
     }
 
     /// Without a master nothing can be written; that is also what shows a slave as acting master.
-    fn wipe_writes(&mut self, masterless: &[Arc<str>]) {
+    fn wipe_write_permission(&mut self, masterless: &[Arc<str>]) {
         for name in masterless {
             for topic in self.topics.values_mut() {
                 if let Some(queues) = topic.queues.get_mut(name) {

@@ -13,7 +13,7 @@
 //! Java keeps six maps that must agree; here a member carries its own liveness, clusters are derived from the groups and the
 //! mapping of a static topic lives in its topic, so that most of what could disagree has no place to.
 //!
-//! Invariants ([`Table::check`]): a group has members; a queue's broker is a group; a topic has queues; an address occurs once in
+//! Invariants ([`Table::check_invariants`]): a group has members; a queue's broker is a group; a topic has queues; an address occurs once in
 //! a group; the counters are what is counted. Must not know: frames, JSON, sockets, the clock.
 
 mod brokers;
@@ -37,7 +37,7 @@ use crate::remoting::ConnectionId;
 pub use brokers::{Refused, Registration};
 pub use kv::{KvConfig, KvRefused, ORDER_TOPICS};
 pub use liveness::{MinBrokerChanged, Removed};
-pub use routes::keep_zone;
+pub use routes::filter_by_zone;
 pub use topics::{UnitTopics, WritePermission};
 
 /// What the configuration says about answers (`NamesrvConfig`); may change at run time (318).
@@ -93,9 +93,9 @@ pub struct Table {
     groups: BTreeMap<Arc<str>, Group>,
     topics: BTreeMap<Arc<str>, Topic>,
     /// Members of all groups.
-    members: usize,
+    member_count: usize,
     /// Pairs of topic and broker name.
-    queues: usize,
+    queue_count: usize,
     /// Broker names whose topics an operator has closed for writes; they stay so whatever is registered.
     unwritable: BTreeSet<Arc<str>>,
     /// Grows whenever an answer may have changed.
@@ -165,7 +165,7 @@ impl Table {
 
     /// Closes these names for writes before any of their brokers is there.
     #[must_use]
-    pub fn closed_for_writes(mut self, names: impl IntoIterator<Item = String>) -> Table {
+    pub fn with_unwritable(mut self, names: impl IntoIterator<Item = String>) -> Table {
         self.unwritable.extend(names.into_iter().take(self.limits.members).map(Arc::from));
         self
     }
@@ -178,8 +178,8 @@ impl Table {
 
     /// Number of registered brokers.
     #[must_use]
-    pub fn brokers(&self) -> usize {
-        self.members
+    pub fn broker_count(&self) -> usize {
+        self.member_count
     }
 
     /// Number of known topics.
@@ -190,7 +190,7 @@ impl Table {
 
     /// Panics when the table disagrees with itself; called by tests after every step.
     #[cfg(test)]
-    fn check(&self) {
+    fn check_invariants(&self) {
         for (name, group) in &self.groups {
             assert!(!group.members.is_empty(), "{name} has no member");
             let addresses: std::collections::BTreeSet<_> =
@@ -203,7 +203,7 @@ impl Table {
                 assert!(self.groups.contains_key(broker), "{topic} on {broker}, which is not registered");
             }
         }
-        assert_eq!(self.members, self.groups.values().map(|group| group.members.len()).sum::<usize>());
-        assert_eq!(self.queues, self.topics.values().map(|topic| topic.queues.len()).sum::<usize>());
+        assert_eq!(self.member_count, self.groups.values().map(|group| group.members.len()).sum::<usize>());
+        assert_eq!(self.queue_count, self.topics.values().map(|topic| topic.queues.len()).sum::<usize>());
     }
 }

@@ -66,12 +66,12 @@ fn shows_acting_master(topic: &Topic, name: &str) -> bool {
 
 /// Drops the brokers of other zones as long as they have a master (`ZoneRouteRPCHook`): a client of a zone that lost its
 /// master reads elsewhere.
-pub fn keep_zone(route: &mut TopicRouteData, zone: &str) {
-    let stays = |broker: &BrokerData| {
+pub fn filter_by_zone(route: &mut TopicRouteData, zone: &str) {
+    let is_kept = |broker: &BrokerData| {
         let same = broker.zone_name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(zone));
         same || !broker.broker_addrs.contains_key(&MASTER.0)
     };
-    let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut route.broker_datas).into_iter().partition(stays);
+    let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut route.broker_datas).into_iter().partition(is_kept);
     route.broker_datas = kept;
     for broker in dropped {
         route.queue_datas.retain(|queues| queues.broker_name != broker.broker_name);

@@ -25,16 +25,16 @@ enum Step {
     Unregister(&'static str, &'static str),
     Close(u64),
     /// Seconds that pass without any sign of life, then a scan.
-    Silence(u64),
+    Elapse(u64),
     Heartbeat(&'static str, &'static str),
     Delete(&'static str, Option<&'static str>),
     Permission(&'static str, WritePermission),
-    Single(&'static str, &'static str),
+    RegisterTopic(&'static str, &'static str),
     /// Asks for a route.
     Route(&'static str),
 }
 
-use Step::{Close, Delete, Heartbeat, Permission, Register, Route, Silence, Single, Unregister};
+use Step::{Close, Delete, Heartbeat, Permission, Register, Route, Elapse, RegisterTopic, Unregister};
 
 const CLUSTER: &str = "c";
 
@@ -61,16 +61,16 @@ impl Step {
     }
 }
 
-struct Story {
+struct Scenario {
     table: Table,
     rules: Rules,
     now: Duration,
-    told: Vec<String>,
+    output: Vec<String>,
 }
 
-impl Story {
-    fn new(rules: Rules, limits: Limits) -> Story {
-        Story { table: Table::new(limits), rules, now: Duration::from_secs(1000), told: Vec::new() }
+impl Scenario {
+    fn new(rules: Rules, limits: Limits) -> Scenario {
+        Scenario { table: Table::new(limits), rules, now: Duration::from_secs(1000), output: Vec::new() }
     }
 
     fn step(&mut self, step: Step) {
@@ -81,35 +81,35 @@ impl Story {
                 match self.table.register(registration, connection, self.now, &self.rules) {
                     Ok(registered) => {
                         if registered.outdated {
-                            self.told.push(format!("{name}:{id} outdated"));
+                            self.output.push(format!("{name}:{id} outdated"));
                         }
-                        self.told
+                        self.output
                             .extend(registered.master.map(|(master, ha)| format!("{name}:{id} master {master} {ha}")));
-                        self.told.extend(registered.notify.map(push));
+                        self.output.extend(registered.notify.map(push));
                     }
-                    Err(refused) => self.told.push(format!("{name}:{id} {refused:?}")),
+                    Err(refused) => self.output.push(format!("{name}:{id} {refused:?}")),
                 }
             }
             Unregister(name, address) => {
                 let removed = self.table.unregister(CLUSTER, name, address, &self.rules);
-                self.removed(removed);
+                self.record_removal(removed);
             }
             Close(connection) => {
                 let removed = self.table.close(ConnectionId(connection), &self.rules);
-                self.removed(removed);
+                self.record_removal(removed);
             }
-            Silence(seconds) => {
+            Elapse(seconds) => {
                 self.now += Duration::from_secs(seconds);
                 let removed = self.table.expire(self.now, &self.rules);
-                self.removed(removed);
+                self.record_removal(removed);
             }
             Heartbeat(name, address) => self.table.refresh(CLUSTER, name, address, self.now),
             Delete(topic, cluster) => self.table.delete_topic(topic, cluster),
-            Permission(broker, what) => {
-                let count = self.table.set_write_permission(broker, what);
-                self.told.push(format!("{count} topics of {broker}"));
+            Permission(broker, permission) => {
+                let count = self.table.set_write_permission(broker, permission);
+                self.output.push(format!("{count} topics of {broker}"));
             }
-            Single(topic, broker_name) => {
+            RegisterTopic(topic, broker_name) => {
                 let queues = QueueData {
                     broker_name: broker_name.into(),
                     perm: 6,
@@ -118,12 +118,12 @@ impl Story {
                     topic_sys_flag: 0,
                 };
                 if self.table.register_topic(topic, &[queues]).is_err() {
-                    self.told.push(format!("{topic} on {broker_name} ignored"));
+                    self.output.push(format!("{topic} on {broker_name} ignored"));
                 }
             }
             Route(topic) => {
                 let route = self.table.route(topic, None, &self.rules);
-                self.told.push(match route {
+                self.output.push(match route {
                     None => format!("no route to {topic}"),
                     Some(route) => {
                         let brokers = route.broker_datas.iter();
@@ -132,17 +132,17 @@ impl Story {
                 });
             }
         }
-        self.table.check();
+        self.table.check_invariants();
     }
 
-    fn removed(&mut self, removed: Removed) {
-        self.told.extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
-        self.told.extend(removed.notify.into_iter().map(push));
+    fn record_removal(&mut self, removed: Removed) {
+        self.output.extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
+        self.output.extend(removed.notify.into_iter().map(push));
     }
 
     /// What was told, then the brokers, then the topics as `topic broker=perm`.
-    fn picture(self) -> Vec<String> {
-        let mut lines = self.told;
+    fn summary(self) -> Vec<String> {
+        let mut lines = self.output;
         for (name, group) in &self.table.groups {
             let members = group.members.iter().map(|(id, member)| format!(" {id}={}", member.address));
             lines.push(format!("{name}{}", members.collect::<String>()));
@@ -199,11 +199,11 @@ fn registration(
 }
 
 fn check_with(rules: Rules, limits: Limits, steps: impl IntoIterator<Item = Step>, expected: &[&str]) {
-    let mut story = Story::new(rules, limits);
+    let mut scenario = Scenario::new(rules, limits);
     for step in steps {
-        story.step(step);
+        scenario.step(step);
     }
-    assert_eq!(story.picture(), expected);
+    assert_eq!(scenario.summary(), expected);
 }
 
 fn check(steps: impl IntoIterator<Item = Step>, expected: &[&str]) {
@@ -223,19 +223,19 @@ fn check_acting(steps: impl IntoIterator<Item = Step>, expected: &[&str]) {
 }
 
 #[test]
-fn a_broker_comes_and_leaves_with_its_topics() {
+fn topics_are_added_and_removed_with_their_broker() {
     check([register("a", 0, "h1", 1), register("b", 0, "h2", 2)], &["a 0=h1", "b 0=h2", "T a=6 b=6", "U a=6 b=6"]);
     check(
         [register("a", 0, "h1", 1), register("b", 0, "h2", 2).topics(&["T", "V"]), Unregister("a", "h1")],
         &["a:0 gone", "b 0=h2", "T b=6", "V b=6"],
     );
     check([register("a", 0, "h1", 1), Unregister("a", "other"), Unregister("b", "h1")], &["a 0=h1", "T a=6", "U a=6"]);
-    check([register("a", 0, "h1", 1), Silence(120), Silence(1)], &["a:0 gone"]);
-    check([register("a", 0, "h1", 1), Silence(100), Heartbeat("a", "h1"), Silence(100)], &["a 0=h1", "T a=6", "U a=6"]);
+    check([register("a", 0, "h1", 1), Elapse(120), Elapse(1)], &["a:0 gone"]);
+    check([register("a", 0, "h1", 1), Elapse(100), Heartbeat("a", "h1"), Elapse(100)], &["a 0=h1", "T a=6", "U a=6"]);
 }
 
 #[test]
-fn a_closed_connection_takes_all_brokers_that_registered_over_it() {
+fn closing_a_connection_removes_all_brokers_registered_over_it() {
     check(
         [register("a", 0, "h1", 1), register("b", 0, "h2", 1), register("c", 0, "h3", 2), Close(1)],
         &["a:0 gone", "b:0 gone", "c 0=h3", "T c=6", "U c=6"],
@@ -243,7 +243,7 @@ fn a_closed_connection_takes_all_brokers_that_registered_over_it() {
     // A fresh registration came over another connection before the old one was found closed.
     check([register("a", 0, "h1", 1), register("a", 0, "h1", 2), Close(1)], &["a 0=h1", "T a=6", "U a=6"]);
     check(
-        [register("a", 0, "h1", 1), register("b", 0, "h2", 1), Silence(100), Heartbeat("b", "h2"), Silence(50)],
+        [register("a", 0, "h1", 1), register("b", 0, "h2", 1), Elapse(100), Heartbeat("b", "h2"), Elapse(50)],
         &["a:0 gone", "b 0=h2", "T b=6", "U b=6"],
     );
 }
@@ -279,7 +279,7 @@ fn an_address_has_one_id_and_an_id_one_address() {
 }
 
 #[test]
-fn topics_come_from_the_master_or_from_the_slave_that_stands_in() {
+fn topics_come_from_the_master_or_the_acting_master() {
     // Old brokers' slaves give none; new ones' do when they have the lowest id, read-only if they may act.
     check([register("a", 1, "h1", 1).acting(None)], &["a 1=h1"]);
     check([register("a", 1, "h1", 1)], &["a 1=h1", "T a=6", "U a=6"]);
@@ -291,19 +291,19 @@ fn topics_come_from_the_master_or_from_the_slave_that_stands_in() {
 }
 
 #[test]
-fn the_same_version_changes_nothing_but_what_is_missing() {
+fn wiped_write_permission_survives_registrations() {
     let wiped = [register("a", 0, "h1", 1), Permission("a", WritePermission::Wipe)];
-    let told = "2 topics of a";
-    check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[told, "a 0=h1", "T a=4", "U a=4"]);
-    check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[told, "a 0=h1", "T a=4", "U a=4"]);
+    let two_topics = "2 topics of a";
+    check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
+    check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
     let more = register("a", 0, "h1", 1).version(0, 2).topics(&["T", "U", "V"]);
     let back = [Close(1), more.clone(), Permission("a", WritePermission::Add), register("a", 0, "h1", 1).version(0, 3)];
-    check([&wiped[..], &[more]].concat(), &[told, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
-    check([&wiped[..], &back[..2]].concat(), &[told, "a:0 gone", "a 0=h1", "T a=4", "U a=4", "V a=4"]);
-    check([&wiped[..], &back].concat(), &[told, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"]);
-    check([&wiped[..], &[Permission("a", WritePermission::Add)]].concat(), &[told, told, "a 0=h1", "T a=6", "U a=6"]);
+    check([&wiped[..], &[more]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
+    check([&wiped[..], &back[..2]].concat(), &[two_topics, "a:0 gone", "a 0=h1", "T a=4", "U a=4", "V a=4"]);
+    check([&wiped[..], &back].concat(), &[two_topics, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"]);
+    check([&wiped[..], &[Permission("a", WritePermission::Add)]].concat(), &[two_topics, two_topics, "a 0=h1", "T a=6", "U a=6"]);
     let deleted = [&wiped[..], &[Delete("T", None), register("a", 0, "h1", 1)]].concat();
-    check(deleted, &[told, "a 0=h1", "T a=4", "U a=4"]);
+    check(deleted, &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
     check([Permission("nobody", WritePermission::Wipe)], &["0 topics of nobody"]);
 }
 
@@ -317,13 +317,13 @@ fn topics_are_deleted_everywhere_or_in_one_cluster() {
         &["a 0=h1", "b 0=h2", "T a=6 b=6", "U a=6 b=6"],
     );
     check(
-        [Single("T", "a"), register("a", 0, "h1", 1), Single("X", "a")],
+        [RegisterTopic("T", "a"), register("a", 0, "h1", 1), RegisterTopic("X", "a")],
         &["T on a ignored", "a 0=h1", "T a=6", "U a=6", "X a=6"],
     );
 }
 
 #[test]
-fn a_registration_may_drop_the_topics_it_does_not_name() {
+fn a_registration_can_delete_unlisted_topics() {
     let rules = Rules { delete_topic_with_registration: true, ..Rules::default() };
     let steps = [
         register("a", 0, "h1", 1),
@@ -384,14 +384,14 @@ fn the_table_is_bounded() {
     check(Limits { members: 1, queues: 9 }, &two, &["b:0 TooManyBrokers { limit: 1 }", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits { members: 9, queues: 3 }, &two, &["b:0 TooManyQueues { limit: 3 }", "a 0=h1", "T a=6", "U a=6"]);
     // Who is in may refresh.
-    let again = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), Single("T", "a")];
+    let again = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
     check(Limits { members: 1, queues: 2 }, &again, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits::default(), &[register("", 0, "h1", 1)], &[":0 BadName { what: \"brokerName\", len: 0 }"]);
     check(Limits::default(), &[register("a", -1, "h1", 1)], &["a:-1 BadId { id: BrokerId(-1) }"]);
 }
 
 #[test]
-fn a_topic_with_too_long_a_name_costs_no_other_topic_its_route() {
+fn an_overlong_topic_name_does_not_affect_other_routes() {
     let (mut table, long) = (Table::new(Limits::default()), "x".repeat(NAME_BYTES_MAX + 1));
     let registration = registration("a", 0, "h1", (0, 1), None, &["T", "U", &long]);
     table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default()).unwrap();
@@ -409,14 +409,14 @@ fn a_zone_keeps_its_own_brokers_and_those_without_master() {
         assert!(registered.is_ok(), "{registered:?}");
     }
     let mut route = table.route("T", None, &Rules::default()).expect("it has brokers");
-    keep_zone(&mut route, "Z1");
+    filter_by_zone(&mut route, "Z1");
     let brokers: Vec<_> = route.broker_datas.iter().map(|broker| broker.broker_name.as_str()).collect();
     let queues: Vec<_> = route.queue_datas.iter().map(|queues| queues.broker_name.as_str()).collect();
     assert_eq!((brokers, queues), (vec!["near", "orphan"], vec!["near", "orphan"]));
 }
 
 #[test]
-fn lists_name_topics_by_cluster_unit_and_system() {
+fn lists_cluster_unit_and_system_topics() {
     let mut table = Table::new(Limits::default());
     for (cluster, name, flag) in [("c1", "a", 1), ("c2", "b", 3), ("c2", "d", 2)] {
         let topic = format!("T-{name}");
@@ -432,7 +432,7 @@ fn lists_name_topics_by_cluster_unit_and_system() {
         table.topics_of_cluster("c3"),
         table.unit_topics(UnitTopics::Unit),
         table.unit_topics(UnitTopics::Subscribed),
-        table.unit_topics(UnitTopics::SubscribedOutside),
+        table.unit_topics(UnitTopics::SubscribedNonUnit),
         table.system_topics().0,
     ];
     assert_eq!(
@@ -469,40 +469,40 @@ fn any_step() -> impl Strategy<Value = Step> {
         6 => registration,
         1 => (name.clone(), address.clone()).prop_map(|(name, address)| Unregister(name, address)),
         1 => (0..3u64).prop_map(Close),
-        1 => (0..130u64).prop_map(Silence),
+        1 => (0..130u64).prop_map(Elapse),
         1 => (name.clone(), address).prop_map(|(name, address)| Heartbeat(name, address)),
         1 => (topic.clone(), prop_oneof![Just(None), Just(Some(CLUSTER))]).prop_map(|(topic, cluster)| Delete(topic, cluster)),
         1 => (name.clone(), prop_oneof![Just(WritePermission::Wipe), Just(WritePermission::Add)])
             .prop_map(|(name, what)| Permission(name, what)),
-        1 => (topic.clone(), name).prop_map(|(topic, name)| Single(topic, name)),
+        1 => (topic.clone(), name).prop_map(|(topic, name)| RegisterTopic(topic, name)),
         1 => topic.prop_map(Route),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-    /// `Story::step` checks the table after every event; in the end everybody leaves and nothing may be left.
+    /// `Scenario::step` checks the table after every event; in the end everybody leaves and nothing may be left.
     #[test]
     fn any_order_of_events_keeps_the_table_consistent(
         steps in proptest::collection::vec(any_step(), 1..60),
         rules in prop_oneof![Just(Rules::default()), Just(ACTING), Just(Rules { delete_topic_with_registration: true, ..ACTING })],
         limits in prop_oneof![Just(Limits::default()), Just(Limits { members: 3, queues: 4 })],
     ) {
-        let mut story = Story::new(rules, limits);
+        let mut story = Scenario::new(rules, limits);
         for step in steps {
             story.step(step);
         }
         for connection in 0..3 {
             story.step(Close(connection));
         }
-        story.told.clear();
-        prop_assert_eq!(story.picture(), Vec::<String>::new());
+        story.output.clear();
+        prop_assert_eq!(story.summary(), Vec::<String>::new());
     }
 
     /// Answers at one revision are the same: whatever changes a route changes the revision.
     #[test]
     fn a_changed_route_has_a_new_revision(steps in proptest::collection::vec(any_step(), 1..60)) {
-        let mut story = Story::new(ACTING, Limits::default());
+        let mut story = Scenario::new(ACTING, Limits::default());
         for step in steps {
             let before = (story.table.revision(), ["T", "U", "V"].map(|topic| story.table.route(topic, None, &ACTING)));
             story.step(step.clone());

@@ -19,7 +19,7 @@ pub enum UnitTopics {
     /// Topics units subscribe to.
     Subscribed,
     /// Topics units subscribe to that belong to none.
-    SubscribedOutside,
+    SubscribedNonUnit,
 }
 
 /// What to do with a broker's write permission.
@@ -44,7 +44,7 @@ pub enum TopicRefused {
     },
     /// The topic's name is empty or too long, or the table is full.
     #[error("topic {topic} was not taken: its name is empty or too long, or this NameServer holds all it may")]
-    NoRoom {
+    InvalidOrFull {
         /// The topic.
         topic: String,
     },
@@ -81,14 +81,14 @@ impl Table {
 
     /// Unit topics; the flag of the first broker speaks for the topic, as in Java.
     #[must_use]
-    pub fn unit_topics(&self, which: UnitTopics) -> BTreeSet<String> {
+    pub fn unit_topics(&self, filter: UnitTopics) -> BTreeSet<String> {
         self.topics_where(|topic| {
             let flag = topic.queues.values().next().map_or(0, |queues| queues.sys_flag);
             let (unit, subscribed) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
-            match which {
+            match filter {
                 UnitTopics::Unit => unit,
                 UnitTopics::Subscribed => subscribed,
-                UnitTopics::SubscribedOutside => subscribed && !unit,
+                UnitTopics::SubscribedNonUnit => subscribed && !unit,
             }
         })
     }
@@ -119,13 +119,13 @@ impl Table {
         });
         let queues = &entry.queues;
         entry.mappings.retain(|name, _| queues.contains_key(name));
-        let left = entry.queues.len();
-        if left == before {
+        let remaining = entry.queues.len();
+        if remaining == before {
             return;
         }
-        self.queues -= before - left;
+        self.queue_count -= before - remaining;
         self.revision += 1;
-        if left == 0 {
+        if remaining == 0 {
             self.topics.remove(topic);
         }
     }
@@ -135,9 +135,9 @@ impl Table {
     /// # Errors
     /// [`TopicRefused`]; Java answers success and ignores the request, so the caller only logs it.
     pub fn register_topic(&mut self, topic: &str, queue_datas: &[QueueData]) -> Result<(), TopicRefused> {
-        let room = self.limits.queues.saturating_sub(self.queues);
-        if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > room {
-            return Err(TopicRefused::NoRoom { topic: topic.to_owned() });
+        let capacity = self.limits.queues.saturating_sub(self.queue_count);
+        if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > capacity {
+            return Err(TopicRefused::InvalidOrFull { topic: topic.to_owned() });
         }
         let mut known = Vec::with_capacity(queue_datas.len());
         for data in queue_datas {
@@ -173,8 +173,8 @@ impl Table {
     /// Changes the permission of all topics of a broker name; returns how many there are. A wiped one stays away until it is added again,
     /// although the broker registers other topics, or comes back after a restart. (In Java the next new topic or group of the broker gives it
     /// back.)
-    pub fn set_write_permission(&mut self, broker: &str, what: WritePermission) -> usize {
-        match what {
+    pub fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
+        match permission {
             WritePermission::Wipe => {
                 self.unwritable.extend(self.groups.get_key_value(broker).map(|(name, _)| name.clone()))
             }
@@ -186,7 +186,7 @@ impl Table {
         let mut count = 0;
         for topic in self.topics.values_mut() {
             if let Some(queues) = topic.queues.get_mut(broker) {
-                queues.perm = match what {
+                queues.perm = match permission {
                     WritePermission::Wipe => queues.perm & !perm::WRITE,
                     WritePermission::Add => perm::READ | perm::WRITE,
                 };

@@ -58,7 +58,7 @@ impl BatchAck {
         let bytes = (0..).step_by(8).zip(&self.bits).filter(|(_, byte)| **byte != 0);
         let set =
             bytes.flat_map(|(first, byte)| (0..8).filter(move |bit| byte >> bit & 1 == 1).map(move |bit| first + bit));
-        set.map(|distance: i64| QueueOffset(self.start.saturating_add(distance)))
+        set.map(|delta: i64| QueueOffset(self.start.saturating_add(delta)))
     }
 }
 

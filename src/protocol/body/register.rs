@@ -125,19 +125,19 @@ fn part(name: &'static str, bytes: &[u8]) -> Result<Vec<u8>, RegisterError> {
 }
 
 fn read_parts(inflated: &[u8], sender_version: i32) -> Result<RegisterBrokerBody, RegisterError> {
-    let mut parts = Parts { rest: inflated };
+    let mut parts = PartReader { rest: inflated };
     let mut body = RegisterBrokerBody::default();
     let wrapper = &mut body.topic_config_serialize_wrapper;
-    wrapper.data_version = json::from_java(parts.part("data version")?)?;
-    for _ in 0..parts.number("topics")? {
-        let line = String::from_utf8_lossy(parts.part("topic")?);
+    wrapper.data_version = json::from_java(parts.read_part("data version")?)?;
+    for _ in 0..parts.read_i32("topics")? {
+        let line = String::from_utf8_lossy(parts.read_part("topic")?);
         let topic = read_topic_line(&line).ok_or_else(|| RegisterError::Topic(line.chars().take(200).collect()))?;
         wrapper.topic_config_table.insert(topic.topic_name.clone(), topic);
     }
-    body.filter_server_list = json::from_java(parts.part("filter servers")?).unwrap_or_default();
+    body.filter_server_list = json::from_java(parts.read_part("filter servers")?).unwrap_or_default();
     if sender_version >= version::V5_0_0 {
-        for _ in 0..parts.number("mappings")? {
-            let info: TopicQueueMappingInfo = json::from_java(parts.part("mapping")?)?;
+        for _ in 0..parts.read_i32("mappings")? {
+            let info: TopicQueueMappingInfo = json::from_java(parts.read_part("mapping")?)?;
             if let Some(topic) = info.topic.clone() {
                 wrapper.topic_queue_mapping_info_map.insert(topic, info);
             }
@@ -146,20 +146,20 @@ fn read_parts(inflated: &[u8], sender_version: i32) -> Result<RegisterBrokerBody
     Ok(body)
 }
 
-struct Parts<'p> {
+struct PartReader<'p> {
     rest: &'p [u8],
 }
 
-impl<'p> Parts<'p> {
-    fn number(&mut self, part: &'static str) -> Result<i32, RegisterError> {
+impl<'p> PartReader<'p> {
+    fn read_i32(&mut self, part: &'static str) -> Result<i32, RegisterError> {
         let (number, rest) =
             self.rest.split_first_chunk().ok_or(RegisterError::Length { part, length: 4, left: self.rest.len() })?;
         self.rest = rest;
         Ok(i32::from_be_bytes(*number))
     }
 
-    fn part(&mut self, part: &'static str) -> Result<&'p [u8], RegisterError> {
-        let length = self.number(part)?;
+    fn read_part(&mut self, part: &'static str) -> Result<&'p [u8], RegisterError> {
+        let length = self.read_i32(part)?;
         let split = usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length));
         let (bytes, rest) = split.ok_or(RegisterError::Length { part, length, left: self.rest.len() })?;
         self.rest = rest;
@@ -177,14 +177,14 @@ fn topic_line(topic: &TopicConfig) -> String {
 
 /// `TopicConfig.decode`; attributes that cannot be read (a blank within them, to Java) are left out.
 fn read_topic_line(line: &str) -> Option<TopicConfig> {
-    let mut words = line.splitn(6, ' ');
+    let mut fields = line.splitn(6, ' ');
     Some(TopicConfig {
-        topic_name: words.next()?.to_owned(),
-        read_queue_nums: words.next()?.parse().ok()?,
-        write_queue_nums: words.next()?.parse().ok()?,
-        perm: words.next()?.parse().ok()?,
-        topic_filter_type: TopicFilterType::from_name(words.next()?)?,
-        attributes: words
+        topic_name: fields.next()?.to_owned(),
+        read_queue_nums: fields.next()?.parse().ok()?,
+        write_queue_nums: fields.next()?.parse().ok()?,
+        perm: fields.next()?.parse().ok()?,
+        topic_filter_type: TopicFilterType::from_name(fields.next()?)?,
+        attributes: fields
             .next()
             .and_then(|attributes| json::from_java::<BTreeMap<_, _>>(attributes.as_bytes()).ok())
             .unwrap_or_default(),

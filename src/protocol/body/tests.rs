@@ -49,7 +49,7 @@ fn a_route_is_compact_and_quotes_broker_ids() {
 }
 
 #[test]
-fn queues_as_keys() {
+fn maps_keyed_by_message_queue_round_trip() {
     let stats = progress::ConsumeStats {
         consume_tps: 1.5,
         offset_table: BTreeMap::from([(
@@ -73,7 +73,7 @@ fn queues_as_keys() {
 }
 
 #[test]
-fn heartbeats_of_java_go_and_cpp() {
+fn heartbeats_of_java_go_and_cpp_clients_are_parsed() {
     let heartbeat = heartbeat::HeartbeatData {
         client_id: "c".into(),
         consumer_data_set: vec![heartbeat::ConsumerData {
@@ -119,7 +119,7 @@ fn heartbeats_of_java_go_and_cpp() {
 }
 
 #[test]
-fn a_value_that_cannot_be_converted_is_an_error_with_its_place() {
+fn an_inconvertible_value_is_an_error_with_its_position() {
     let check = |body: &str, expected: &str| {
         let error = from_java::<heartbeat::HeartbeatData>(body.as_bytes()).unwrap_err();
         assert_eq!(error.to_string(), expected);
@@ -137,7 +137,7 @@ fn a_value_that_cannot_be_converted_is_an_error_with_its_place() {
 }
 
 #[test]
-fn absent_members_take_java_s_defaults() {
+fn absent_fields_take_java_defaults() {
     let config =
         from_java::<group::SubscriptionGroupConfig>(br#"{"groupName":"g","subscriptionDataSet":null}"#).unwrap();
     let expected = group::SubscriptionGroupConfig { group_name: "g".into(), ..Default::default() };
@@ -148,7 +148,7 @@ fn absent_members_take_java_s_defaults() {
 }
 
 #[test]
-fn connections_name_their_language() {
+fn connections_serialize_their_language_by_name() {
     let connections = connection::ProducerConnection {
         connection_set: vec![connection::Connection {
             client_addr: "127.0.0.1:1".into(),
@@ -162,7 +162,7 @@ fn connections_name_their_language() {
 }
 
 #[test]
-fn locks_and_lists() {
+fn lock_topic_list_and_offset_bodies_round_trip() {
     let lock = lock::LockResponse { locked: BTreeSet::from([queue(0)]) };
     let java = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     check(java, &lock, java);
@@ -180,7 +180,7 @@ fn locks_and_lists() {
 }
 
 #[test]
-fn a_topic_with_a_mapping_reads_number_keys_behind_flattened_members() {
+fn a_topic_mapping_parses_numeric_keys_beside_flattened_fields() {
     let java =
         r#"{"attributes":{},"mappingDetail":{"currIdMap":{0:1},"topic":"t"},"order":false,"perm":6,"topicName":"t"}"#;
     let topic = from_java::<topic::TopicConfigAndDetail>(java.as_bytes()).unwrap();
@@ -215,20 +215,20 @@ fn registration() -> RegisterBrokerBody {
 }
 
 #[test]
-fn registrations_plain_and_compressed() {
+fn plain_and_compressed_registrations_round_trip() {
     let body = registration();
     let compressed = body.encode_compressed().unwrap();
     let decode = |bytes: &[u8], compressed, version| RegisterBrokerBody::decode(bytes, compressed, version).unwrap();
-    assert_eq!(decode(&body.encode(), false, version::OURS), body);
-    assert_eq!(decode(&compressed, true, version::OURS), body);
+    assert_eq!(decode(&body.encode(), false, version::CURRENT), body);
+    assert_eq!(decode(&compressed, true, version::CURRENT), body);
     let mut before_5 = body.clone();
     before_5.topic_config_serialize_wrapper.topic_queue_mapping_info_map.clear();
     assert_eq!(decode(&compressed, true, version::V4_9_4), before_5);
-    assert_eq!(decode(b"", false, version::OURS), RegisterBrokerBody::default());
+    assert_eq!(decode(b"", false, version::CURRENT), RegisterBrokerBody::default());
 }
 
 #[test]
-fn hostile_registrations_are_errors() {
+fn malformed_registrations_are_errors() {
     use std::io::Write as _;
 
     let compress = |bytes: &[u8]| {
@@ -236,7 +236,7 @@ fn hostile_registrations_are_errors() {
         out.write_all(bytes).unwrap();
         out.finish().unwrap()
     };
-    let decode = |bytes: &[u8]| RegisterBrokerBody::decode(bytes, true, version::OURS);
+    let decode = |bytes: &[u8]| RegisterBrokerBody::decode(bytes, true, version::CURRENT);
     assert!(matches!(decode(b"no zlib"), Err(RegisterError::Inflate(_))));
     assert!(matches!(decode(&compress(&[0x7F; 8])), Err(RegisterError::Length { part: "data version", left: 4, .. })));
     let topics = [&2_u32.to_be_bytes()[..], b"{}", &[0x7F; 4], &3_u32.to_be_bytes(), b"x y"].concat();

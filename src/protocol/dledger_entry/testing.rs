@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::Mark;
+use super::EntryId;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, encode, patch};
 
@@ -50,10 +50,10 @@ pub(crate) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
 }
 
 /// An entry of this position around a body.
-pub(crate) fn entry_of(magic: i32, mark: Mark, position: i64, body: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_entry(magic: i32, id: EntryId, position: i64, body: &[u8]) -> Vec<u8> {
     let size = i32::try_from(body.len()).unwrap();
     let mut bytes = [magic, size + 48].map(i32::to_be_bytes).concat();
-    bytes.extend([mark.index, mark.term, position].map(i64::to_be_bytes).concat());
+    bytes.extend([id.index, id.term, position].map(i64::to_be_bytes).concat());
     bytes.extend([0, 0, 0, size].map(i32::to_be_bytes).concat());
     bytes.extend_from_slice(body);
     bytes

@@ -15,15 +15,15 @@ use crate::protocol::codes;
 use crate::protocol::command::{Command, ExtFields};
 
 pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
-    let mut rest = Reader { bytes: header };
-    let code = i32::from(i16::from_be_bytes(rest.fixed("code")?));
-    let [language] = rest.fixed("language")?;
-    let version = i32::from(i16::from_be_bytes(rest.fixed("version")?));
-    let opaque = i32::from_be_bytes(rest.fixed("opaque")?);
-    let flag = i32::from_be_bytes(rest.fixed("flag")?);
-    let remark = rest.long_text("remark")?;
-    let fields_length = i32::from_be_bytes(rest.fixed("fields")?);
-    let fields = rest.take("fields", fields_length)?;
+    let mut reader = Reader { bytes: header };
+    let code = i32::from(i16::from_be_bytes(reader.read_array("code")?));
+    let [language] = reader.read_array("language")?;
+    let version = i32::from(i16::from_be_bytes(reader.read_array("version")?));
+    let opaque = i32::from_be_bytes(reader.read_array("opaque")?);
+    let flag = i32::from_be_bytes(reader.read_array("flag")?);
+    let remark = reader.read_i32_prefixed_str("remark")?;
+    let fields_length = i32::from_be_bytes(reader.read_array("fields")?);
+    let fields = reader.take("fields", fields_length)?;
     let mut command = Command {
         code,
         language,
@@ -40,14 +40,14 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
     Ok(command)
 }
 
-fn read_fields(mut rest: Reader<'_>) -> Result<ExtFields, FrameError> {
+fn read_fields(mut reader: Reader<'_>) -> Result<ExtFields, FrameError> {
     let mut ext = ExtFields::default();
-    if !rest.bytes.is_empty() {
-        ext = ExtFields::with_capacity(16, rest.bytes.len());
+    if !reader.bytes.is_empty() {
+        ext = ExtFields::with_capacity(16, reader.bytes.len());
     }
-    while !rest.bytes.is_empty() {
-        let name = rest.short_text("field name")?;
-        let value = rest.long_text("field value")?;
+    while !reader.bytes.is_empty() {
+        let name = reader.read_i16_prefixed_str("field name")?;
+        let value = reader.read_i32_prefixed_str("field value")?;
         ext.set_text(name, value);
         if ext.len() > MAX_EXT_FIELDS {
             return Err(FrameError::TooManyFields);
@@ -61,7 +61,7 @@ struct Reader<'h> {
 }
 
 impl<'h> Reader<'h> {
-    fn fixed<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], FrameError> {
+    fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], FrameError> {
         match self.bytes.split_first_chunk() {
             Some((value, rest)) => {
                 self.bytes = rest;
@@ -82,17 +82,17 @@ impl<'h> Reader<'h> {
         }
     }
 
-    fn short_text(&mut self, field: &'static str) -> Result<&'h str, FrameError> {
-        let length = i16::from_be_bytes(self.fixed(field)?);
-        self.text(field, i32::from(length))
+    fn read_i16_prefixed_str(&mut self, field: &'static str) -> Result<&'h str, FrameError> {
+        let length = i16::from_be_bytes(self.read_array(field)?);
+        self.read_str(field, i32::from(length))
     }
 
-    fn long_text(&mut self, field: &'static str) -> Result<&'h str, FrameError> {
-        let length = i32::from_be_bytes(self.fixed(field)?);
-        self.text(field, length)
+    fn read_i32_prefixed_str(&mut self, field: &'static str) -> Result<&'h str, FrameError> {
+        let length = i32::from_be_bytes(self.read_array(field)?);
+        self.read_str(field, length)
     }
 
-    fn text(&mut self, field: &'static str, length: i32) -> Result<&'h str, FrameError> {
+    fn read_str(&mut self, field: &'static str, length: i32) -> Result<&'h str, FrameError> {
         let bytes = self.take(field, length)?;
         std::str::from_utf8(bytes).map_err(|_| FrameError::NotUtf8 { field })
     }
@@ -106,7 +106,7 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     out.put_i16(command.version as i16);
     out.put_i32(command.opaque);
     out.put_i32(command.flag);
-    write_long_text(out, command.remark.as_deref().unwrap_or_default());
+    write_i32_prefixed_str(out, command.remark.as_deref().unwrap_or_default());
     let fields_at = out.len();
     out.put_i32(0);
     for (name, value) in command.ext.iter() {
@@ -115,13 +115,13 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
         };
         out.put_i16(name_length);
         out.put_slice(name.as_bytes());
-        write_long_text(out, value);
+        write_i32_prefixed_str(out, value);
     }
     let fields_length = (out.len() - fields_at - 4) as u32;
     out[fields_at..fields_at + 4].copy_from_slice(&fields_length.to_be_bytes());
 }
 
-fn write_long_text(out: &mut BytesMut, text: &str) {
+fn write_i32_prefixed_str(out: &mut BytesMut, text: &str) {
     out.put_u32(text.len() as u32);
     out.put_slice(text.as_bytes());
 }

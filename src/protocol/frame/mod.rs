@@ -25,7 +25,7 @@ pub const MAX_FRAME: usize = 16_777_216;
 pub const MAX_EXT_FIELDS: usize = 1024;
 
 /// Bytes before the header: length and header word.
-const PREFIX: usize = 8;
+const PREFIX_BYTES: usize = 8;
 
 /// Why the bytes on a connection are not a frame; the connection cannot be understood any further and must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -103,7 +103,7 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Command>, FrameError> {
     if header_length > length - 4 {
         return Err(FrameError::HeaderLength { header: header_length, frame: length - 4 });
     }
-    let Some(header) = input.get(PREFIX..PREFIX + header_length) else {
+    let Some(header) = input.get(PREFIX_BYTES..PREFIX_BYTES + header_length) else {
         return Ok(None);
     };
     let end = 4 + length;
@@ -115,7 +115,7 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Command>, FrameError> {
         Serialization::Binary => binary::decode(header)?,
     };
     command.serialization = serialization;
-    command.body = take_body(input, PREFIX + header_length, end);
+    command.body = take_body(input, PREFIX_BYTES + header_length, end);
     Ok(Some(command))
 }
 
@@ -127,17 +127,17 @@ fn frame_length(input: &[u8]) -> Result<Option<usize>, FrameError> {
     let length = i32::from_be_bytes(first);
     match usize::try_from(length) {
         Ok(length) if (4..=MAX_FRAME - 4).contains(&length) => Ok(Some(length)),
-        _ => Err(not_a_frame(first)),
+        _ => Err(classify_invalid_length(first)),
     }
 }
 
 /// What a length outside the limits really is: the usual wrong protocols all start with such a length.
-fn not_a_frame(first: [u8; 4]) -> FrameError {
-    const OTHERS: [&[u8; 4]; 10] =
+fn classify_invalid_length(first: [u8; 4]) -> FrameError {
+    const OTHER_PROTOCOL_PREFIXES: [&[u8; 4]; 10] =
         [b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"CONN", b"PRI ", b"PROX", b"\r\n\r\n"];
     match first {
         [0x16, 0x03, ..] => FrameError::Tls,
-        _ if OTHERS.contains(&&first) => {
+        _ if OTHER_PROTOCOL_PREFIXES.contains(&&first) => {
             FrameError::OtherProtocol { first: String::from_utf8_lossy(&first).into_owned() }
         }
         _ => FrameError::Length { length: i32::from_be_bytes(first) },
@@ -170,7 +170,7 @@ pub fn encode_head(command: &Command, out: &mut BytesMut) {
         Serialization::Json => json::encode(command, out),
         Serialization::Binary => binary::encode(command, out),
     }
-    let header = out.len() - start - PREFIX;
+    let header = out.len() - start - PREFIX_BYTES;
     assert!(header < 1 << 24, "a header of {header} bytes");
     let kind: u32 = match command.serialization {
         Serialization::Json => 0,
@@ -179,7 +179,7 @@ pub fn encode_head(command: &Command, out: &mut BytesMut) {
     let length = u32::try_from(4 + header + command.body.len()).unwrap_or(u32::MAX);
     let word = kind << 24 | header as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    out[start + 4..start + PREFIX].copy_from_slice(&word.to_be_bytes());
+    out[start + 4..start + PREFIX_BYTES].copy_from_slice(&word.to_be_bytes());
 }
 
 /// Appends the whole frame, body included: for clients and tests, which send one piece.

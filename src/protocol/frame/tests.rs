@@ -46,7 +46,7 @@ fn check_json(header: &str, expected: &Command) {
 }
 
 #[test]
-fn both_codecs_give_back_what_they_got() {
+fn both_codecs_round_trip() {
     check_round_trip(&Command::default());
     check_round_trip(&command(Serialization::Json));
     check_round_trip(&command(Serialization::Binary));
@@ -55,7 +55,7 @@ fn both_codecs_give_back_what_they_got() {
 }
 
 #[test]
-fn json_is_written_in_java_s_order() {
+fn json_keys_are_written_in_java_order() {
     let bytes = encode_to_bytes(&command(Serialization::Json));
     let expected = concat!(
         r#"{"code":10,"extFields":{"topic":"a \"quoted\" \\ topic\u0001\n","queueId":"3"},"flag":2,"language":"RUST","#,
@@ -94,8 +94,8 @@ fn check_error(mut bytes: BytesMut, expected: &FrameError) {
 #[test]
 fn lengths_are_refused_before_anything_is_read() {
     let length = |length: i32| FrameError::Length { length };
-    for wrong in [-1, 0, 3, i32::MIN, MAX_FRAME as i32 - 3, i32::MAX] {
-        check_error(BytesMut::from(&wrong.to_be_bytes()[..]), &length(wrong));
+    for invalid in [-1, 0, 3, i32::MIN, MAX_FRAME as i32 - 3, i32::MAX] {
+        check_error(BytesMut::from(&invalid.to_be_bytes()[..]), &length(invalid));
     }
     let longest = BytesMut::from(&(MAX_FRAME as i32 - 4).to_be_bytes()[..]);
     assert_eq!(decode(&mut longest.clone()), Ok(None));
@@ -110,7 +110,7 @@ fn lengths_are_refused_before_anything_is_read() {
 }
 
 #[test]
-fn other_protocols_are_named() {
+fn other_protocols_are_detected() {
     check_error(BytesMut::from(&b"\x16\x03\x01\x02\x00"[..]), &FrameError::Tls);
     for first in ["GET ", "POST", "PRI ", "PROX"] {
         let error = FrameError::OtherProtocol { first: first.into() };
@@ -119,7 +119,7 @@ fn other_protocols_are_named() {
 }
 
 #[test]
-fn bad_headers_say_what_is_wrong() {
+fn malformed_headers_give_specific_errors() {
     for header in ["", "x", "[]", "{\"code\":\"ten\"}", "{\"code\":1", "{}x", "{\"code\":99999999999}"] {
         let result = decode(&mut frame(0, header.as_bytes()));
         assert!(matches!(result, Err(FrameError::Json(_))), "{header}: {result:?}");
@@ -130,17 +130,17 @@ fn bad_headers_say_what_is_wrong() {
 
     let good = encode_to_bytes(&command(Serialization::Binary));
     let header = &good[8..good.len() - 4];
-    let with = |at: usize, value: &[u8]| {
+    let corrupted = |at: usize, value: &[u8]| {
         let mut bad = header.to_vec();
         bad[at..at + value.len()].copy_from_slice(value);
         frame(1, &bad)
     };
     let length = |field, length, left| FrameError::BinaryLength { field, length, left };
     check_error(frame(1, &header[..12]), &length("flag", 4, 3));
-    check_error(with(13, &[0xFF; 4]), &length("remark", -1, header.len() - 17));
-    check_error(with(13, &[0x7F, 0, 0, 0]), &length("remark", 0x7F00_0000, header.len() - 17));
-    check_error(with(17, &[0xFF]), &FrameError::NotUtf8 { field: "remark" });
-    check_error(with(28, &[0xFF, 0xFF]), &length("field name", -1, header.len() - 30));
+    check_error(corrupted(13, &[0xFF; 4]), &length("remark", -1, header.len() - 17));
+    check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length("remark", 0x7F00_0000, header.len() - 17));
+    check_error(corrupted(17, &[0xFF]), &FrameError::NotUtf8 { field: "remark" });
+    check_error(corrupted(28, &[0xFF, 0xFF]), &length("field name", -1, header.len() - 30));
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn fields_are_bounded() {
 }
 
 #[test]
-fn the_body_stays_where_it_was_read() {
+fn the_body_is_not_copied() {
     let mut bytes = BytesMut::from(&encode_to_bytes(&command(Serialization::Json))[..]);
     let end = bytes.as_ptr_range().end;
     let decoded = decode(&mut bytes).unwrap().unwrap();
@@ -173,7 +173,7 @@ fn the_body_stays_where_it_was_read() {
 }
 
 #[test]
-fn a_body_in_pieces_is_counted_whole() {
+fn the_frame_length_covers_all_body_pieces() {
     let pieces = Command {
         body: Body::Many(vec![Bytes::from_static(b"bo"), Bytes::from_static(b"dy")]),
         ..command(Serialization::Binary)
@@ -216,7 +216,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
-    fn every_command_comes_back(command in any_command()) {
+    fn every_command_round_trips(command in any_command()) {
         check_round_trip(&command);
     }
 

@@ -112,39 +112,39 @@ numbers! {
 }
 
 /// A field of a header struct: a plain type is required, an `Option` is not.
-pub(crate) trait Slot<'a>: Sized {
-    fn fill(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError>;
-    fn put(&self, name: &'static str, ext: &mut ExtFields);
+pub(crate) trait HeaderField<'a>: Sized {
+    fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError>;
+    fn encode_field(&self, name: &'static str, ext: &mut ExtFields);
 }
 
 #[cold]
 #[inline(never)]
-fn unreadable(header: &'static str, field: &'static str, text: Option<&str>, expected: &'static str) -> HeaderError {
+fn field_error(header: &'static str, field: &'static str, text: Option<&str>, expected: &'static str) -> HeaderError {
     match text {
         None => HeaderError::Missing { header, field },
         Some(text) => HeaderError::Malformed { header, field, value: text.chars().take(64).collect(), expected },
     }
 }
 
-impl<'a, T: FieldValue<'a>> Slot<'a> for T {
-    fn fill(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
-        text.and_then(T::read).ok_or_else(|| unreadable(header, field, text, T::EXPECTED))
+impl<'a, T: FieldValue<'a>> HeaderField<'a> for T {
+    fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
+        text.and_then(T::read).ok_or_else(|| field_error(header, field, text, T::EXPECTED))
     }
-    fn put(&self, name: &'static str, ext: &mut ExtFields) {
+    fn encode_field(&self, name: &'static str, ext: &mut ExtFields) {
         self.write(name, ext);
     }
 }
 
-impl<'a, T: FieldValue<'a>> Slot<'a> for Option<T> {
+impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
     /// An empty text is an absent number: the binary codec cannot tell them apart.
-    fn fill(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
+    fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
         match text {
             None => Ok(None),
             Some("") => Ok(T::read("")),
-            text => T::fill(header, field, text).map(Some),
+            text => T::decode_field(header, field, text).map(Some),
         }
     }
-    fn put(&self, name: &'static str, ext: &mut ExtFields) {
+    fn encode_field(&self, name: &'static str, ext: &mut ExtFields) {
         if let Some(value) = self {
             value.write(name, ext);
         }

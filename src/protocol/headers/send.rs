@@ -1,6 +1,6 @@
 //! Sending: 10, 310, 320, replies (324, 325, 326), giving back (36), recall (370).
 
-use super::{Slot, header};
+use super::{HeaderField, header};
 use crate::protocol::command::ExtFields;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
@@ -44,20 +44,20 @@ header! {
 impl SendRequest<'_> {
     /// Sets the fields under the one-letter names of 310 and 320.
     pub fn encode_v2(&self, ext: &mut ExtFields) {
-        self.producer_group.put("a", ext);
-        self.topic.put("b", ext);
-        self.default_topic.put("c", ext);
-        self.default_topic_queue_nums.put("d", ext);
-        self.queue_id.put("e", ext);
-        self.sys_flag.put("f", ext);
-        self.born_timestamp.put("g", ext);
-        self.flag.put("h", ext);
-        self.properties.put("i", ext);
-        self.reconsume_times.put("j", ext);
-        self.unit_mode.put("k", ext);
-        self.max_reconsume_times.put("l", ext);
-        self.batch.put("m", ext);
-        self.broker_name.put("n", ext);
+        self.producer_group.encode_field("a", ext);
+        self.topic.encode_field("b", ext);
+        self.default_topic.encode_field("c", ext);
+        self.default_topic_queue_nums.encode_field("d", ext);
+        self.queue_id.encode_field("e", ext);
+        self.sys_flag.encode_field("f", ext);
+        self.born_timestamp.encode_field("g", ext);
+        self.flag.encode_field("h", ext);
+        self.properties.encode_field("i", ext);
+        self.reconsume_times.encode_field("j", ext);
+        self.unit_mode.encode_field("k", ext);
+        self.max_reconsume_times.encode_field("l", ext);
+        self.batch.encode_field("m", ext);
+        self.broker_name.encode_field("n", ext);
     }
 }
 

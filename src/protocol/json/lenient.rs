@@ -84,7 +84,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<D> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_any(Constant { name, visitor })
+        self.0.deserialize_any(EnumVisitor { name, visitor })
     }
 
     serde::forward_to_deserialize_any! {
@@ -229,12 +229,12 @@ visitor!(Text {
 });
 
 /// A constant of a Java enum, by its name or its ordinal.
-struct Constant<V> {
+struct EnumVisitor<V> {
     name: &'static str,
     visitor: V,
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Constant<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for EnumVisitor<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -49,8 +49,8 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
     let standard = Rewriter::rewrite(body)?;
     let read = lenient::read(&standard);
     if read.is_err()
-        && let Some(single) = with_single_members(&standard)
-        && let Ok(value) = lenient::read(&single)
+        && let Some(deduplicated) = dedup_members(&standard)
+        && let Ok(value) = lenient::read(&deduplicated)
     {
         return Ok(value);
     }
@@ -59,7 +59,7 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
 }
 
 /// The same without members that are followed by one of the same name.
-fn with_single_members(standard: &[u8]) -> Option<Vec<u8>> {
+fn dedup_members(standard: &[u8]) -> Option<Vec<u8>> {
     if standard.len() > TREE_BYTES_MAX {
         return None;
     }
@@ -82,27 +82,27 @@ pub fn to_java<T: Serialize>(value: &T) -> Vec<u8> {
 /// Rewrites fastjson's text as standard JSON, in one pass with a stack of its own.
 struct Rewriter<'b> {
     input: &'b [u8],
-    at: usize,
+    position: usize,
     out: Vec<u8>,
-    open: Vec<Open>,
+    open_containers: Vec<OpenContainer>,
 }
 
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenContainer {
     close: u8,
     has_members: bool,
 }
 
 impl<'b> Rewriter<'b> {
     fn rewrite(input: &'b [u8]) -> Result<Vec<u8>, JsonError> {
-        let mut rewriter = Rewriter { input, at: 0, out: Vec::with_capacity(input.len() + 64), open: Vec::new() };
+        let mut rewriter = Rewriter { input, position: 0, out: Vec::with_capacity(input.len() + 64), open_containers: Vec::new() };
         rewriter.value()?;
-        while let Some(open) = rewriter.open.last().copied() {
+        while let Some(open) = rewriter.open_containers.last().copied() {
             rewriter.member(open)?;
         }
         match rewriter.peek() {
             None => Ok(rewriter.out),
-            Some(_) => Err(rewriter.expected("the end")),
+            Some(_) => Err(rewriter.syntax_error("the end")),
         }
     }
 
@@ -113,51 +113,51 @@ impl<'b> Rewriter<'b> {
             Some(b'[') => self.enter(b'[', b']'),
             Some(b'"') => self.string(),
             Some(_) => {
-                let scalar = self.bare()?;
+                let scalar = self.unquoted_token()?;
                 self.out.extend_from_slice(scalar);
                 Ok(())
             }
-            None => Err(self.expected("a value")),
+            None => Err(self.syntax_error("a value")),
         }
     }
 
     fn enter(&mut self, character: u8, close: u8) -> Result<(), JsonError> {
-        if self.open.len() == DEPTH_MAX {
-            return Err(self.expected("less nesting"));
+        if self.open_containers.len() == DEPTH_MAX {
+            return Err(self.syntax_error("less nesting"));
         }
-        self.at += 1;
+        self.position += 1;
         self.out.push(character);
-        self.open.push(Open { close, has_members: false });
+        self.open_containers.push(OpenContainer { close, has_members: false });
         Ok(())
     }
 
     /// The next member of the innermost object or array, or its end.
-    fn member(&mut self, open: Open) -> Result<(), JsonError> {
+    fn member(&mut self, open: OpenContainer) -> Result<(), JsonError> {
         if self.peek() == Some(open.close) {
-            self.at += 1;
+            self.position += 1;
             self.out.push(open.close);
-            self.open.pop();
+            self.open_containers.pop();
             return Ok(());
         }
         // A null member writes nothing, so the comma of the input says nothing about the one of the output.
         if self.peek() == Some(b',') {
-            self.at += 1;
+            self.position += 1;
         }
-        let before = self.out.len();
+        let rollback_len = self.out.len();
         if open.has_members {
             self.out.push(b',');
         }
         if open.close == b'}' {
             self.key()?;
-            self.literal(b':', "a colon")?;
+            self.expect_byte(b':', "a colon")?;
             self.out.push(b':');
             if self.is_null() {
-                self.at += 4;
-                self.out.truncate(before);
+                self.position += 4;
+                self.out.truncate(rollback_len);
                 return Ok(());
             }
         }
-        if let Some(innermost) = self.open.last_mut() {
+        if let Some(innermost) = self.open_containers.last_mut() {
             innermost.has_members = true;
         }
         self.value()
@@ -172,7 +172,7 @@ impl<'b> Rewriter<'b> {
                 Ok(())
             }
             _ => {
-                let bare = self.bare()?;
+                let bare = self.unquoted_token()?;
                 self.quote(bare);
                 Ok(())
             }
@@ -192,19 +192,19 @@ impl<'b> Rewriter<'b> {
 
     /// A flat object used as key: its own text.
     fn object_key(&mut self) -> Result<&'b [u8], JsonError> {
-        let start = self.at;
-        self.at += 1;
+        let start = self.position;
+        self.position += 1;
         loop {
-            match self.input.get(self.at) {
+            match self.input.get(self.position) {
                 Some(b'"') => {
                     self.skip_string()?;
                 }
                 Some(b'}') => {
-                    self.at += 1;
-                    return Ok(&self.input[start..self.at]);
+                    self.position += 1;
+                    return Ok(&self.input[start..self.position]);
                 }
-                Some(b'{' | b'[') | None => return Err(self.expected("the end of an object key")),
-                Some(_) => self.at += 1,
+                Some(b'{' | b'[') | None => return Err(self.syntax_error("the end of an object key")),
+                Some(_) => self.position += 1,
             }
         }
     }
@@ -217,80 +217,80 @@ impl<'b> Rewriter<'b> {
 
     /// A string with its quotes.
     fn skip_string(&mut self) -> Result<&'b [u8], JsonError> {
-        let start = self.at;
-        self.at += 1;
+        let start = self.position;
+        self.position += 1;
         loop {
-            match self.input.get(self.at) {
-                Some(b'\\') => self.at += 2,
+            match self.input.get(self.position) {
+                Some(b'\\') => self.position += 2,
                 Some(b'"') => {
-                    self.at += 1;
-                    return Ok(&self.input[start..self.at]);
+                    self.position += 1;
+                    return Ok(&self.input[start..self.position]);
                 }
-                Some(_) => self.at += 1,
-                None => return Err(self.expected("the end of a string")),
+                Some(_) => self.position += 1,
+                None => return Err(self.syntax_error("the end of a string")),
             }
         }
     }
 
     /// A number, a literal or a bare key.
-    fn bare(&mut self) -> Result<&'b [u8], JsonError> {
-        let start = self.at;
-        while let Some(byte) = self.input.get(self.at)
+    fn unquoted_token(&mut self) -> Result<&'b [u8], JsonError> {
+        let start = self.position;
+        while let Some(byte) = self.input.get(self.position)
             && !byte.is_ascii_whitespace()
             && !matches!(byte, b':' | b',' | b'{' | b'}' | b'[' | b']' | b'"')
         {
-            self.at += 1;
+            self.position += 1;
         }
-        if start == self.at {
-            return Err(self.expected("a value or key"));
+        if start == self.position {
+            return Err(self.syntax_error("a value or key"));
         }
-        Ok(&self.input[start..self.at])
+        Ok(&self.input[start..self.position])
     }
 
-    fn literal(&mut self, byte: u8, expected: &'static str) -> Result<(), JsonError> {
+    fn expect_byte(&mut self, byte: u8, expected: &'static str) -> Result<(), JsonError> {
         if self.peek() != Some(byte) {
-            return Err(self.expected(expected));
+            return Err(self.syntax_error(expected));
         }
-        self.at += 1;
+        self.position += 1;
         Ok(())
     }
 
     fn is_null(&mut self) -> bool {
         self.peek();
-        let rest = self.input.get(self.at..).unwrap_or_default();
+        let rest = self.input.get(self.position..).unwrap_or_default();
         rest.strip_prefix(b"null").is_some_and(|after| after.first().is_none_or(|byte| !byte.is_ascii_alphanumeric()))
     }
 
     /// The next byte that is no white space.
     fn peek(&mut self) -> Option<u8> {
-        while let Some(byte) = self.input.get(self.at) {
+        while let Some(byte) = self.input.get(self.position) {
             if !byte.is_ascii_whitespace() {
                 return Some(*byte);
             }
-            self.at += 1;
+            self.position += 1;
         }
         None
     }
 
-    fn expected(&self, expected: &'static str) -> JsonError {
-        JsonError::Syntax { expected, position: self.at.min(self.input.len()) }
+    fn syntax_error(&self, expected: &'static str) -> JsonError {
+        JsonError::Syntax { expected, position: self.position.min(self.input.len()) }
     }
 }
 
 /// First character of a key that is written raw, without quotes: an object as key. No name of RocketMQ can hold it.
-const RAW_KEY: char = '\u{1}';
+const RAW_KEY_MARKER: char = '\u{1}';
 
-/// Compact JSON, except that keys after [`RAW_KEY`] lose their quotes and escapes.
+/// Compact JSON, except that keys after [`RAW_KEY_MARKER`] lose their quotes and escapes.
 ///
 /// The quote of a key is written with what follows it, when it is known whether the key is raw. Number keys of bodies are
 /// `i32` and `i64`; the other widths are not served.
 #[derive(Default)]
 struct JavaFormatter {
-    key: Key,
+    key: KeyState,
 }
 
 #[derive(Default, PartialEq)]
-enum Key {
+enum KeyState {
     /// Not in a key.
     #[default]
     None,
@@ -302,8 +302,8 @@ enum Key {
 
 impl JavaFormatter {
     fn open_key<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        if self.key == Key::Opening {
-            self.key = Key::Quoted;
+        if self.key == KeyState::Opening {
+            self.key = KeyState::Quoted;
             writer.write_all(b"\"")?;
         }
         Ok(())
@@ -312,13 +312,13 @@ impl JavaFormatter {
 
 impl Formatter for JavaFormatter {
     fn begin_object_key<W: ?Sized + io::Write>(&mut self, writer: &mut W, first: bool) -> io::Result<()> {
-        self.key = Key::Opening;
+        self.key = KeyState::Opening;
         CompactFormatter.begin_object_key(writer, first)
     }
 
     fn begin_string<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         match self.key {
-            Key::None => writer.write_all(b"\""),
+            KeyState::None => writer.write_all(b"\""),
             _ => Ok(()),
         }
     }
@@ -330,13 +330,13 @@ impl Formatter for JavaFormatter {
 
     fn write_char_escape<W: ?Sized + io::Write>(&mut self, writer: &mut W, escape: CharEscape) -> io::Result<()> {
         match (&self.key, &escape) {
-            (Key::Opening, CharEscape::AsciiControl(1)) => {
-                self.key = Key::Raw;
+            (KeyState::Opening, CharEscape::AsciiControl(1)) => {
+                self.key = KeyState::Raw;
                 Ok(())
             }
             // The key itself is JSON already: what it escapes stays escaped, its quotes and backslashes are bare.
-            (Key::Raw, CharEscape::Quote) => writer.write_all(b"\""),
-            (Key::Raw, CharEscape::ReverseSolidus) => writer.write_all(b"\\"),
+            (KeyState::Raw, CharEscape::Quote) => writer.write_all(b"\""),
+            (KeyState::Raw, CharEscape::ReverseSolidus) => writer.write_all(b"\\"),
             _ => {
                 self.open_key(writer)?;
                 CompactFormatter.write_char_escape(writer, escape)
@@ -347,7 +347,7 @@ impl Formatter for JavaFormatter {
     fn end_string<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         self.open_key(writer)?;
         let key = std::mem::take(&mut self.key);
-        if key == Key::Raw { Ok(()) } else { writer.write_all(b"\"") }
+        if key == KeyState::Raw { Ok(()) } else { writer.write_all(b"\"") }
     }
 
     fn write_i32<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: i32) -> io::Result<()> {
@@ -371,7 +371,7 @@ pub mod object_keys {
     use serde::ser::{Error as _, SerializeMap, Serializer};
     use serde::{Deserialize, Serialize};
 
-    use super::{RAW_KEY, lenient};
+    use super::{RAW_KEY_MARKER, lenient};
 
     /// Writes the map; only [`to_java`](super::to_java) takes the marks off the keys.
     ///
@@ -386,7 +386,7 @@ pub mod object_keys {
         let mut out = serializer.serialize_map(Some(map.len()))?;
         for (key, value) in map {
             let key = serde_json::to_string(key).map_err(S::Error::custom)?;
-            out.serialize_entry(&format!("{RAW_KEY}{key}"), value)?;
+            out.serialize_entry(&format!("{RAW_KEY_MARKER}{key}"), value)?;
         }
         out.end()
     }

@@ -14,7 +14,7 @@ fn check(java: &str, standard: &str) {
 }
 
 #[test]
-fn liberties_become_standard_json() {
+fn fastjson_extensions_are_rewritten_as_standard_json() {
     check(r#"{0:"x",-1:[1, 2 ,{a:true}]}"#, r#"{"0":"x","-1":[1,2,{"a":true}]}"#);
     check(
         r#"{{"brokerName":"}","queueId":0}:{"a":1},{}:2}"#,
@@ -29,19 +29,19 @@ fn liberties_become_standard_json() {
 }
 
 #[test]
-fn garbage_is_an_error_with_its_place() {
-    let place = |text: &str| match Rewriter::rewrite(text.as_bytes()) {
+fn invalid_json_is_an_error_with_its_position() {
+    let error_position = |text: &str| match Rewriter::rewrite(text.as_bytes()) {
         Err(JsonError::Syntax { position, .. }) => Some(position),
         _ => None,
     };
-    assert_eq!(place(""), Some(0));
-    assert_eq!(place("{"), Some(1));
-    assert_eq!(place(r#"{"a"}"#), Some(4));
-    assert_eq!(place(r#"{"a":"#), Some(5));
-    assert_eq!(place(r#"{"a\"#), Some(4));
-    assert_eq!(place("{{{"), Some(2));
-    assert_eq!(place("1 2"), Some(2));
-    assert_eq!(place(&"[".repeat(100_000)), Some(DEPTH_MAX));
+    assert_eq!(error_position(""), Some(0));
+    assert_eq!(error_position("{"), Some(1));
+    assert_eq!(error_position(r#"{"a"}"#), Some(4));
+    assert_eq!(error_position(r#"{"a":"#), Some(5));
+    assert_eq!(error_position(r#"{"a\"#), Some(4));
+    assert_eq!(error_position("{{{"), Some(2));
+    assert_eq!(error_position("1 2"), Some(2));
+    assert_eq!(error_position(&"[".repeat(100_000)), Some(DEPTH_MAX));
     assert!(from_java::<Value>(b"{\"a\":tru}").is_err());
     assert!(from_java::<Value>("[".repeat(100_000).as_bytes()).is_err());
 }
@@ -89,7 +89,7 @@ struct Client {
 }
 
 #[test]
-fn values_become_what_the_type_wants() {
+fn values_are_coerced_to_the_field_type() {
     let expected =
         Client { number: 97, is_old: true, name: "5".into(), way: Way::AnyWay, tags: BTreeMap::from([(1, Some(2))]) };
     for body in [
@@ -99,19 +99,19 @@ fn values_become_what_the_type_wants() {
     ] {
         assert_eq!(from_java::<Client>(body.as_bytes()).unwrap(), expected, "{body}");
     }
-    let refused = |number: &str| {
+    let parse_error = |number: &str| {
         let body = format!(r#"{{"number":{number},"is_old":false,"name":"","way":0,"tags":{{}}}}"#);
         from_java::<Client>(body.as_bytes()).unwrap_err().to_string()
     };
-    assert!(refused("\"many\"").contains("expected i32 at line 1 column"), "{}", refused("\"many\""));
-    assert!(refused("[]").contains("invalid type: sequence, expected i32"), "{}", refused("[]"));
-    assert!(refused("4294967296").contains("expected i32"), "{}", refused("4294967296"));
+    assert!(parse_error("\"many\"").contains("expected i32 at line 1 column"), "{}", parse_error("\"many\""));
+    assert!(parse_error("[]").contains("invalid type: sequence, expected i32"), "{}", parse_error("[]"));
+    assert!(parse_error("4294967296").contains("expected i32"), "{}", parse_error("4294967296"));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
-    fn standard_json_stays_what_it_is(text in "[\\[\\]{}:,\"\\\\a0 n]{0,40}") {
+    fn rewriting_preserves_standard_json(text in "[\\[\\]{}:,\"\\\\a0 n]{0,40}") {
         if let Ok(value) = serde_json::from_str::<Value>(&text) {
             let rewritten = Rewriter::rewrite(text.as_bytes()).unwrap();
             prop_assert_eq!(serde_json::from_slice::<Value>(&rewritten).unwrap(), value);

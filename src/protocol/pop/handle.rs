@@ -11,7 +11,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
 /// What the numbers of a handle usually fit into.
-const NUMBERS_BYTES: usize = 80;
+const NUMERIC_FIELDS_BYTES: usize = 80;
 
 /// Where a popped message is stored: in the topic that was asked for, or in the group's retry topic for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub enum Source {
 impl Source {
     /// What the name of the topic that holds a message says.
     #[must_use]
-    pub fn of(stored_in: &str) -> Source {
+    pub fn from_topic(stored_in: &str) -> Source {
         match topic_name::is_retry(stored_in) {
             false => Source::Topic,
             true if stored_in.contains('+') => Source::RetryV2,
@@ -65,7 +65,7 @@ impl Source {
         }
     }
 
-    pub(super) fn of_flag(flag: &str) -> Option<Source> {
+    pub(super) fn from_flag(flag: &str) -> Option<Source> {
         [Source::Topic, Source::RetryV1, Source::RetryV2].into_iter().find(|source| source.flag() == flag)
     }
 }
@@ -105,7 +105,7 @@ impl<'a> Handle<'a> {
     pub(crate) fn parse_with_rest(
         text: &'a str,
     ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {
-        let (mut fields, mut eighth) = (text.split(' '), None);
+        let (mut fields, mut offset_field) = (text.split(' '), None);
         let mut read = || {
             let start = QueueOffset(fields.next()?.parse().ok()?);
             Some(Handle {
@@ -113,24 +113,24 @@ impl<'a> Handle<'a> {
                 pop_time: Millis(fields.next()?.parse().ok()?),
                 invisible_time: fields.next()?.parse().ok()?,
                 revive_queue: QueueId(fields.next()?.parse().ok()?),
-                source: Source::of_flag(fields.next()?)?,
+                source: Source::from_flag(fields.next()?)?,
                 broker_name: fields.next()?,
                 queue: QueueId(fields.next()?.parse().ok()?),
                 offset: {
-                    eighth = fields.next();
-                    eighth.map_or(Some(start), |offset| offset.parse().ok().map(QueueOffset))?
+                    offset_field = fields.next();
+                    offset_field.map_or(Some(start), |offset| offset.parse().ok().map(QueueOffset))?
                 },
             })
         };
         let expected = "start offset, pop time, invisible time, revive queue, retry flag, broker, queue and offset";
         let handle = read().ok_or_else(|| ReceiptError::new("the handle", text, expected))?;
-        Ok((handle, eighth.map(|_| fields)))
+        Ok((handle, offset_field.map(|_| fields)))
     }
 
     /// As `to_string`, with room for a Proxy's fields: it writes two for each message.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let (mut text, mut digits) =
-            (String::with_capacity(NUMBERS_BYTES + self.broker_name.len()), itoa::Buffer::new());
+            (String::with_capacity(NUMERIC_FIELDS_BYTES + self.broker_name.len()), itoa::Buffer::new());
         for number in [self.start.0, self.pop_time.0, self.invisible_time, self.revive_queue.0.into()] {
             text.push_str(digits.format(number));
             text.push(' ');
@@ -153,14 +153,14 @@ impl<'a> Handle<'a> {
 
     /// The handle after a change of the invisible time.
     #[must_use]
-    pub fn changed(self, answer: &ChangeInvisibleResponse) -> Handle<'a> {
-        let ChangeInvisibleResponse { pop_time, invisible_time, revive_qid } = *answer;
+    pub fn changed(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
+        let ChangeInvisibleResponse { pop_time, invisible_time, revive_qid } = *response;
         Handle { start: self.offset, pop_time, invisible_time, revive_queue: revive_qid, ..self }
     }
 }
 
 impl fmt::Display for Handle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text())
+        f.write_str(&self.encode())
     }
 }

@@ -47,8 +47,8 @@ fn begin_entry(text: &mut String, source: Source, before_queue: &str, queue: Que
     push_number(text, before_queue, queue.0);
 }
 
-fn push_number(text: &mut String, before: &str, number: impl itoa::Integer) {
-    text.push_str(before);
+fn push_number(text: &mut String, prefix: &str, number: impl itoa::Integer) {
+    text.push_str(prefix);
     text.push_str(itoa::Buffer::new().format(number));
 }
 
@@ -58,7 +58,7 @@ fn push_number(text: &mut String, before: &str, number: impl itoa::Integer) {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipts<'a> {
     /// What all handles have in common.
-    shared: Handle<'a>,
+    template: Handle<'a>,
     starts: Vec<Entry<QueueOffset>>,
     offsets: Vec<Entry<Vec<QueueOffset>>>,
     order_counts: Vec<Entry<i32>>,
@@ -73,23 +73,23 @@ impl<'a> Receipts<'a> {
     ///
     /// # Errors
     /// One of the three texts has another form.
-    pub fn read(answer: &PopResponse<'_>, broker_name: &'a str) -> Result<Receipts<'a>, ReceiptError> {
+    pub fn read(response: &PopResponse<'_>, broker_name: &'a str) -> Result<Receipts<'a>, ReceiptError> {
         let offset = |text: &str| text.parse().ok().map(QueueOffset);
-        let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *answer;
+        let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *response;
         Ok(Receipts {
-            shared: Handle { pop_time, invisible_time, revive_queue, broker_name, ..Handle::default() },
-            starts: entries("startOffsetInfo", answer.start_offset_info, offset)?,
-            offsets: entries("msgOffsetInfo", answer.msg_offset_info, |list| list.split(',').map(offset).collect())?,
-            order_counts: entries("orderCountInfo", answer.order_count_info, |count| count.parse().ok())?,
+            template: Handle { pop_time, invisible_time, revive_queue, broker_name, ..Handle::default() },
+            starts: entries("startOffsetInfo", response.start_offset_info, offset)?,
+            offsets: entries("msgOffsetInfo", response.msg_offset_info, |list| list.split(',').map(offset).collect())?,
+            order_counts: entries("orderCountInfo", response.order_count_info, |count| count.parse().ok())?,
         })
     }
 
     /// The handle of the record with this topic, queue and offset; `None` if the answer does not name its queue.
     #[must_use]
     pub fn handle(&self, stored_in: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
-        let source = Source::of(stored_in);
+        let source = Source::from_topic(stored_in);
         let start = *find(&self.starts, (source, queue, None))?;
-        Some(Handle { start, source, queue, offset, ..self.shared })
+        Some(Handle { start, source, queue, offset, ..self.template })
     }
 
     /// The offsets that were given out of a queue.
@@ -122,8 +122,8 @@ fn entries<V>(
             Some((queue, offset)) => (queue, Some(QueueOffset(offset.parse().ok()?))),
             None => (key, None),
         };
-        Some(((Source::of_flag(flag)?, QueueId(queue.parse().ok()?), offset), value(rest)?))
+        Some(((Source::from_flag(flag)?, QueueId(queue.parse().ok()?), offset), value(rest)?))
     };
-    let wrong = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
-    text.unwrap_or_default().split_terminator(';').map(|entry| read(entry).ok_or_else(|| wrong(entry))).collect()
+    let invalid = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
+    text.unwrap_or_default().split_terminator(';').map(|entry| read(entry).ok_or_else(|| invalid(entry))).collect()
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::headers::pop::PopResponse;
 use crate::protocol::ids::{Millis, QueueOffset};
 
-fn answer(infos: &OffsetInfos) -> PopResponse<'_> {
+fn response(infos: &OffsetInfos) -> PopResponse<'_> {
     PopResponse {
         pop_time: Millis(1_700_000_000_000),
         invisible_time: 60_000,
@@ -17,7 +17,7 @@ fn answer(infos: &OffsetInfos) -> PopResponse<'_> {
 }
 
 #[test]
-fn handles_are_made_of_the_answer() {
+fn handles_are_built_from_the_response() {
     let mut infos = OffsetInfos::default();
     infos.add(Source::Topic, QueueId(2), QueueOffset(10), &[QueueOffset(11), QueueOffset(14)]);
     infos.add(Source::RetryV2, QueueId(0), QueueOffset(5), &[QueueOffset(5)]);
@@ -27,7 +27,7 @@ fn handles_are_made_of_the_answer() {
         ["0 2 10;2 0 5", "0 2 11,14;2 0 5", "0 qo2%11 2;0 2 0"]
     );
 
-    let receipts = Receipts::read(&answer(&infos), "a").unwrap();
+    let receipts = Receipts::read(&response(&infos), "a").unwrap();
     let handle = |topic, queue, offset| receipts.handle(topic, QueueId(queue), QueueOffset(offset));
     assert_eq!(handle("t", 2, 14).unwrap().to_string(), "10 1700000000000 60000 3 0 a 2 14");
     assert_eq!(handle("%RETRY%g+t", 0, 5).unwrap().to_string(), "5 1700000000000 60000 3 2 a 0 5");
@@ -37,12 +37,12 @@ fn handles_are_made_of_the_answer() {
 }
 
 #[test]
-fn retry_topics_lead_back_to_their_topic() {
+fn retry_topics_map_back_to_their_topic() {
     for (source, name) in
         [(Source::Topic, "a_b"), (Source::RetryV1, "%RETRY%g_h_a_b"), (Source::RetryV2, "%RETRY%g_h+a_b")]
     {
         assert_eq!(source.topic("a_b", "g_h"), name);
-        assert_eq!((Source::of(name), Source::popped_topic(name, "g_h")), (source, "a_b"));
+        assert_eq!((Source::from_topic(name), Source::popped_topic(name, "g_h")), (source, "a_b"));
     }
 }
 
@@ -50,7 +50,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(26), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_handle_that_is_read_is_written_and_read_the_same(text in "(-?[0-2] ){4,7}(-?[0-9]{0,20} ?){0,3}") {
+    fn parsed_handles_round_trip(text in "(-?[0-2] ){4,7}(-?[0-9]{0,20} ?){0,3}") {
         if let Ok(handle) = Handle::parse(&text) {
             let written = handle.to_string();
             prop_assert_eq!(Handle::parse(&written), Ok(handle));
@@ -58,10 +58,10 @@ proptest! {
     }
 
     #[test]
-    fn offsets_come_back(queue: i32, start: i64, offsets in proptest::collection::vec(any::<i64>().prop_map(QueueOffset), 1..33)) {
+    fn offsets_round_trip(queue: i32, start: i64, offsets in proptest::collection::vec(any::<i64>().prop_map(QueueOffset), 1..33)) {
         let mut infos = OffsetInfos::default();
         infos.add(Source::Topic, QueueId(queue), QueueOffset(start), &offsets);
-        let receipts = Receipts::read(&answer(&infos), "a").unwrap();
+        let receipts = Receipts::read(&response(&infos), "a").unwrap();
         prop_assert_eq!(receipts.offsets(Source::Topic, QueueId(queue)), &offsets[..]);
         prop_assert_eq!(receipts.handle("t", QueueId(queue), offsets[0]).unwrap().start, QueueOffset(start));
     }

@@ -17,16 +17,16 @@ pub struct Directives<'p> {
     pub waits_for_store: bool,
     /// UNIQ_KEY.
     pub unique_key: Option<&'p str>,
-    /// One of the properties is there that only brokers set, see [`Directives::OF_BROKERS`] and [`Directives::OF_DELIVERIES`].
+    /// One of the properties is there that only brokers set, see [`Directives::BROKER_PROPERTIES`] and [`Directives::DELIVERY_PROPERTIES`].
     pub has_broker_properties: bool,
 }
 
 impl<'p> Directives<'p> {
     /// What a broker sets on every message, or takes away, whatever a client says.
-    pub const OF_BROKERS: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
+    pub const BROKER_PROPERTIES: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
 
     /// What a message collects on its way to a consumer. It describes that delivery, and is stale when the message is sent again.
-    pub const OF_DELIVERIES: [&'static str; 19] = [
+    pub const DELIVERY_PROPERTIES: [&'static str; 19] = [
         key::REAL_TOPIC,
         key::REAL_QUEUE_ID,
         key::TIMER_OUT_MS,
@@ -50,8 +50,8 @@ impl<'p> Directives<'p> {
 
     /// Reads them.
     #[must_use]
-    pub fn of(properties: &'p str) -> Directives<'p> {
-        let mut found = Directives {
+    pub fn parse(properties: &'p str) -> Directives<'p> {
+        let mut directives = Directives {
             prepares_transaction: false,
             delay_level: 0,
             timed: false,
@@ -62,20 +62,20 @@ impl<'p> Directives<'p> {
         };
         for (name, value) in iter(properties) {
             match name {
-                key::UNIQ_KEY => found.unique_key = Some(value),
-                key::WAIT_STORE_MSG_OK => found.waits_for_store = is_true(value),
-                key::TRANSACTION_PREPARED => found.prepares_transaction = is_true(value),
-                key::DELAY_TIME_LEVEL => found.delay_level = value.parse().unwrap_or(0),
-                key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => found.timed = true,
-                key::SHARDING_KEY => found.ordered = true,
+                key::UNIQ_KEY => directives.unique_key = Some(value),
+                key::WAIT_STORE_MSG_OK => directives.waits_for_store = is_true(value),
+                key::TRANSACTION_PREPARED => directives.prepares_transaction = is_true(value),
+                key::DELAY_TIME_LEVEL => directives.delay_level = value.parse().unwrap_or(0),
+                key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => directives.timed = true,
+                key::SHARDING_KEY => directives.ordered = true,
                 key::KEYS | key::TAGS => {}
                 name => {
-                    found.has_broker_properties |=
-                        Directives::OF_BROKERS.contains(&name) || Directives::OF_DELIVERIES.contains(&name);
+                    directives.has_broker_properties |=
+                        Directives::BROKER_PROPERTIES.contains(&name) || Directives::DELIVERY_PROPERTIES.contains(&name);
                 }
             }
         }
-        found
+        directives
     }
 }
 
@@ -89,26 +89,26 @@ mod tests {
     use super::*;
 
     fn check(properties: &str, expected: &Directives<'_>) {
-        assert_eq!(Directives::of(properties), *expected);
+        assert_eq!(Directives::parse(properties), *expected);
     }
 
     #[test]
-    fn each_property_has_its_meaning() {
-        let none = Directives::of("");
-        check("KEYS\u{1}k\u{2}TAGS\u{1}t", &none);
-        check("UNIQ_KEY\u{1}a\u{2}UNIQ_KEY\u{1}b\u{2}", &Directives { unique_key: Some("b"), ..none });
-        check("WAIT\u{1}False\u{2}", &Directives { waits_for_store: false, ..none });
-        check("WAIT\u{1}TRUE\u{2}", &none);
-        check("TRAN_MSG\u{1}true\u{2}", &Directives { prepares_transaction: true, ..none });
-        check("DELAY\u{1}3\u{2}", &Directives { delay_level: 3, ..none });
-        check("DELAY\u{1}x\u{2}", &none);
-        check("__SHARDINGKEY\u{1}s\u{2}", &Directives { ordered: true, ..none });
+    fn each_property_sets_its_directive() {
+        let defaults = Directives::parse("");
+        check("KEYS\u{1}k\u{2}TAGS\u{1}t", &defaults);
+        check("UNIQ_KEY\u{1}a\u{2}UNIQ_KEY\u{1}b\u{2}", &Directives { unique_key: Some("b"), ..defaults });
+        check("WAIT\u{1}False\u{2}", &Directives { waits_for_store: false, ..defaults });
+        check("WAIT\u{1}TRUE\u{2}", &defaults);
+        check("TRAN_MSG\u{1}true\u{2}", &Directives { prepares_transaction: true, ..defaults });
+        check("DELAY\u{1}3\u{2}", &Directives { delay_level: 3, ..defaults });
+        check("DELAY\u{1}x\u{2}", &defaults);
+        check("__SHARDINGKEY\u{1}s\u{2}", &Directives { ordered: true, ..defaults });
         for name in ["TIMER_DELIVER_MS", "TIMER_DELAY_SEC", "TIMER_DELAY_MS"] {
-            check(&format!("{name}\u{1}1"), &Directives { timed: true, ..none });
+            check(&format!("{name}\u{1}1"), &Directives { timed: true, ..defaults });
         }
-        for name in Directives::OF_BROKERS.into_iter().chain(Directives::OF_DELIVERIES) {
-            check(&format!("{name}\u{1}1\u{2}"), &Directives { has_broker_properties: true, ..none });
-            check(&format!("{name}\u{1}\u{2}"), &none);
+        for name in Directives::BROKER_PROPERTIES.into_iter().chain(Directives::DELIVERY_PROPERTIES) {
+            check(&format!("{name}\u{1}1\u{2}"), &Directives { has_broker_properties: true, ..defaults });
+            check(&format!("{name}\u{1}\u{2}"), &defaults);
         }
     }
 }

@@ -19,7 +19,7 @@ pub const REAL_TOPIC: &str = "REAL_TOPIC";
 /// Queue within [`REAL_TOPIC`].
 pub const REAL_QUEUE_ID: &str = "REAL_QID";
 /// Of a change of a DLedger group's tables: the topic that is deleted by it. Ours, Java knows no such property.
-pub const GONE_TOPIC: &str = "MQC_GONE_TOPIC";
+pub const DELETED_TOPIC: &str = "MQC_GONE_TOPIC";
 /// "true": prepared message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
 /// Group to ask about a transaction.

@@ -23,22 +23,22 @@ pub const LENGTH_MAX: usize = i16::MAX as usize;
 
 /// The pairs of stored properties, in order. Bytes, because nobody checks that a record's properties are UTF-8.
 pub fn pairs(properties: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    places(properties).map(|(name, value)| (&properties[name], &properties[value]))
+    pair_ranges(properties).map(|(name, value)| (&properties[name], &properties[value]))
 }
 
 /// The pairs of a header's properties, in order.
 pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
-    places(properties.as_bytes()).map(|(name, value)| (&properties[name], &properties[value]))
+    pair_ranges(properties.as_bytes()).map(|(name, value)| (&properties[name], &properties[value]))
 }
 
 /// Where names and values stand; what Java would skip is left out.
-fn places(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
-    let either = |word| scan::equal(word, NAME_VALUE_SEPARATOR) | scan::equal(word, PAIR_SEPARATOR);
-    let end_of_pair = |word| scan::equal(word, PAIR_SEPARATOR);
+fn pair_ranges(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
+    let any_separator = |word| scan::mask_equal(word, NAME_VALUE_SEPARATOR) | scan::mask_equal(word, PAIR_SEPARATOR);
+    let end_of_pair = |word| scan::mask_equal(word, PAIR_SEPARATOR);
     let mut start = 0;
     std::iter::from_fn(move || {
         while start < properties.len() {
-            let name = start..scan::position(properties, start, either)?;
+            let name = start..scan::position(properties, start, any_separator)?;
             start = name.end + 1;
             if properties[name.end] == PAIR_SEPARATOR {
                 continue;
@@ -57,8 +57,8 @@ fn places(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>
 #[must_use]
 pub fn get_stored<'p>(properties: &'p [u8], name: &str) -> Option<&'p str> {
     // Most that are asked for are not there, which is found out much faster than where pairs begin.
-    let mut beginnings = memchr::memchr_iter(*name.as_bytes().first()?, properties);
-    beginnings.find(|at| properties[*at..].starts_with(name.as_bytes()))?;
+    let mut candidates = memchr::memchr_iter(*name.as_bytes().first()?, properties);
+    candidates.find(|at| properties[*at..].starts_with(name.as_bytes()))?;
     let (_, value) = pairs(properties).filter(|(key, _)| *key == name.as_bytes()).last()?;
     std::str::from_utf8(value).ok()
 }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_equal_names_counts_and_all_are_replaced() {
+    fn the_last_duplicate_wins_and_set_replaces_all() {
         let mut properties = "a\u{1}1\u{2}b\u{1}x\u{2}a\u{1}2".to_owned();
         assert_eq!(get(&properties, "a"), Some("2"));
         set(&mut properties, "a", "3");
@@ -149,7 +149,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn pairs_come_back(map in proptest::collection::btree_map("[^\u{1}\u{2}]{1,8}", "[^\u{1}\u{2}]{1,8}", 0..8)) {
+        fn pairs_round_trip(map in proptest::collection::btree_map("[^\u{1}\u{2}]{1,8}", "[^\u{1}\u{2}]{1,8}", 0..8)) {
             let properties = from_pairs(map.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             let mut read: Vec<_> = iter(&properties).collect();
             read.sort_unstable();
@@ -158,7 +158,7 @@ mod tests {
         }
 
         #[test]
-        fn other_bytes_stay(properties in "[ab\u{1}\u{2}]{0,24}") {
+        fn set_preserves_other_pairs(properties in "[ab\u{1}\u{2}]{0,24}") {
             let mut changed = properties.clone();
             set(&mut changed, "new", "x");
             prop_assert_eq!(get(&changed, "new"), Some("x"));

@@ -52,16 +52,16 @@ impl Message {
         put_term(self.term(), out);
         match self {
             Message::PreVote { log, membership, .. } => {
-                put_log(*log, out);
+                put_log_end(*log, out);
                 put_membership(membership, out);
             }
-            Message::PreVoteAnswer { asked, granted, membership, .. } => {
-                put_term(*asked, out);
+            Message::PreVoteAnswer { asked: requested_term, granted, membership, .. } => {
+                put_term(*requested_term, out);
                 out.push(u8::from(*granted));
                 put_membership(membership, out);
             }
             Message::Vote { log, membership, takes_over, .. } => {
-                put_log(*log, out);
+                put_log_end(*log, out);
                 out.push(u8::from(*takes_over));
                 put_membership(membership, out);
             }
@@ -73,7 +73,7 @@ impl Message {
             }
             Message::HeartbeatAnswer { sent, membership, has_room, .. } => {
                 out.extend_from_slice(&sent.0.to_be_bytes());
-                put_id(*membership, out);
+                put_membership_id(*membership, out);
                 out.push(u8::from(*has_room));
             }
             Message::TakeOver { .. } => {}
@@ -85,32 +85,32 @@ impl Message {
     /// # Errors
     /// [`MessageError`].
     pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
-        let mut rest = Rest(bytes);
-        let kind = rest.u8()?;
-        let term = rest.term()?;
+        let mut reader = Reader(bytes);
+        let kind = reader.u8()?;
+        let term = reader.term()?;
         let message = match kind {
-            1 => Message::PreVote { term, log: rest.log()?, membership: rest.membership()? },
+            1 => Message::PreVote { term, log: reader.log_end()?, membership: reader.membership()? },
             2 => {
-                let (asked, granted) = (rest.term()?, rest.truth()?);
-                Message::PreVoteAnswer { term, asked, granted, membership: rest.membership()? }
+                let (requested_term, granted) = (reader.term()?, reader.bool()?);
+                Message::PreVoteAnswer { term, asked: requested_term, granted, membership: reader.membership()? }
             }
             3 => {
-                let (log, takes_over) = (rest.log()?, rest.truth()?);
-                Message::Vote { term, log, membership: rest.membership()?, takes_over }
+                let (log, takes_over) = (reader.log_end()?, reader.bool()?);
+                Message::Vote { term, log, membership: reader.membership()?, takes_over }
             }
-            4 => Message::VoteAnswer { term, granted: rest.truth()? },
+            4 => Message::VoteAnswer { term, granted: reader.bool()? },
             5 => {
-                let (sent, committed) = (Moment(rest.i64()?), rest.position()?);
-                Message::Heartbeat { term, sent, committed, membership: rest.membership()? }
+                let (sent, committed) = (Moment(reader.i64()?), reader.position()?);
+                Message::Heartbeat { term, sent, committed, membership: reader.membership()? }
             }
             6 => {
-                let (sent, membership) = (Moment(rest.i64()?), rest.id()?);
-                Message::HeartbeatAnswer { term, sent, membership, has_room: rest.truth()? }
+                let (sent, membership) = (Moment(reader.i64()?), reader.membership_id()?);
+                Message::HeartbeatAnswer { term, sent, membership, has_room: reader.bool()? }
             }
             7 => Message::TakeOver { term },
             other => return Err(MessageError::Kind(other)),
         };
-        match rest.0.len() {
+        match reader.0.len() {
             0 => Ok(message),
             left => Err(MessageError::Long(left)),
         }
@@ -133,12 +133,12 @@ fn put_term(term: Term, out: &mut Vec<u8>) {
     out.extend_from_slice(&term.0.to_be_bytes());
 }
 
-fn put_log(log: LogEnd, out: &mut Vec<u8>) {
+fn put_log_end(log: LogEnd, out: &mut Vec<u8>) {
     put_term(log.epoch, out);
     out.extend_from_slice(&log.end.0.to_be_bytes());
 }
 
-fn put_id(id: MembershipId, out: &mut Vec<u8>) {
+fn put_membership_id(id: MembershipId, out: &mut Vec<u8>) {
     put_term(id.term, out);
     out.extend_from_slice(&id.version.to_be_bytes());
 }
@@ -146,7 +146,7 @@ fn put_id(id: MembershipId, out: &mut Vec<u8>) {
 fn put_membership(membership: &Membership, out: &mut Vec<u8>) {
     let Membership { id, voters, learners } = membership;
     assert!(voters.len() + learners.len() <= MEMBERS_MAX, "a group has at most {MEMBERS_MAX} members");
-    put_id(*id, out);
+    put_membership_id(*id, out);
     for list in [voters, learners] {
         // At most MEMBERS_MAX.
         out.push(u8::try_from(list.len()).unwrap_or(u8::MAX));
@@ -157,9 +157,9 @@ fn put_membership(membership: &Membership, out: &mut Vec<u8>) {
 }
 
 /// What is still to be read.
-pub(super) struct Rest<'a>(pub(super) &'a [u8]);
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> Reader<'a> {
     pub(super) fn take<const N: usize>(&mut self) -> Result<[u8; N], MessageError> {
         let (first, rest) = self.0.split_first_chunk().ok_or(MessageError::Short)?;
         self.0 = rest;
@@ -190,19 +190,19 @@ impl<'a> Rest<'a> {
 
     fn position(&mut self) -> Result<PhysicalOffset, MessageError> {
         match self.i64()? {
-            below if below < 0 => Err(MessageError::Negative),
+            negative if negative < 0 => Err(MessageError::Negative),
             position => Ok(PhysicalOffset(position)),
         }
     }
 
     fn term(&mut self) -> Result<Term, MessageError> {
         match self.take().map(i32::from_be_bytes)? {
-            below if below < 0 => Err(MessageError::Negative),
+            negative if negative < 0 => Err(MessageError::Negative),
             term => Ok(Term(term)),
         }
     }
 
-    fn truth(&mut self) -> Result<bool, MessageError> {
+    fn bool(&mut self) -> Result<bool, MessageError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -210,16 +210,16 @@ impl<'a> Rest<'a> {
         }
     }
 
-    fn log(&mut self) -> Result<LogEnd, MessageError> {
+    fn log_end(&mut self) -> Result<LogEnd, MessageError> {
         Ok(LogEnd { epoch: self.term()?, end: self.position()? })
     }
 
-    fn id(&mut self) -> Result<MembershipId, MessageError> {
+    fn membership_id(&mut self) -> Result<MembershipId, MessageError> {
         Ok(MembershipId { term: self.term()?, version: self.take().map(u64::from_be_bytes)? })
     }
 
     fn membership(&mut self) -> Result<Membership, MessageError> {
-        let id = self.id()?;
+        let id = self.membership_id()?;
         let (voters, learners) = (usize::from(self.u8()?), usize::from(self.u8()?));
         if voters + learners > MEMBERS_MAX {
             return Err(MessageError::Members);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::codec::Rest;
+use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
 /// The first four bytes of a stream of members; as the beginning of an offset negative, and none of [`crate::protocol::ha::GREETING`].
@@ -85,13 +85,13 @@ impl Greeting {
     /// # Errors
     /// [`EnvelopeError::Greeting`] or [`EnvelopeError::Version`].
     pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Greeting, EnvelopeError> {
-        let mut rest = Rest(bytes);
-        if rest.take().map(i32::from_be_bytes)? != GREETING {
+        let mut reader = Reader(bytes);
+        if reader.take().map(i32::from_be_bytes)? != GREETING {
             return Err(EnvelopeError::Greeting);
         }
-        let (version, _flags) = (rest.u16()?, rest.u16()?);
+        let (version, _flags) = (reader.u16()?, reader.u16()?);
         match version {
-            VERSION => Ok(Greeting { container: rest.take().map(u128::from_be_bytes)? }),
+            VERSION => Ok(Greeting { container: reader.take().map(u128::from_be_bytes)? }),
             other => Err(EnvelopeError::Version(other)),
         }
     }
@@ -101,23 +101,23 @@ impl Greeting {
 ///
 /// An envelope whose group has no lawful name is left out and counts as taken.
 pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
-    let begin = out.len();
+    let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
     let (mut taken, mut count) = (0, 0_u16);
     for envelope in envelopes.iter().take(ENVELOPES_MAX) {
         let before = out.len();
-        let is_lawful = put_envelope(envelope, out);
-        if out.len() - begin > FRAME_BYTES_MAX {
+        let is_valid = put_envelope(envelope, out);
+        if out.len() - start > FRAME_BYTES_MAX {
             out.truncate(before);
             break;
         }
         taken += 1;
-        count += u16::from(is_lawful);
+        count += u16::from(is_valid);
     }
     // At most FRAME_BYTES_MAX.
-    let length = u32::try_from(out.len() - begin - 4).unwrap_or(u32::MAX);
-    out[begin..begin + 4].copy_from_slice(&length.to_be_bytes());
-    out[begin + 4..begin + 6].copy_from_slice(&count.to_be_bytes());
+    let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+    out[start + 4..start + 6].copy_from_slice(&count.to_be_bytes());
     taken
 }
 
@@ -144,10 +144,10 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
 /// [`EnvelopeError::Length`].
 pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, EnvelopeError> {
     let Some(first) = bytes.first_chunk() else { return Ok(None) };
-    let stated = u32::from_be_bytes(*first);
-    match usize::try_from(stated) {
+    let declared_length = u32::from_be_bytes(*first);
+    match usize::try_from(declared_length) {
         Ok(length) if (FRAME_HEAD_BYTES - 4..=FRAME_BYTES_MAX - 4).contains(&length) => Ok(Some(length + 4)),
-        _ => Err(EnvelopeError::Length(stated)),
+        _ => Err(EnvelopeError::Length(declared_length)),
     }
 }
 
@@ -156,20 +156,20 @@ pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, EnvelopeError> {
 /// # Errors
 /// [`EnvelopeError`]; the stream cannot be trusted any more.
 pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
-    let mut rest = Rest(frame);
-    let stated: u32 = rest.take().map(u32::from_be_bytes)?;
-    if usize::try_from(stated).ok() != Some(rest.0.len()) {
-        return Err(EnvelopeError::Length(stated));
+    let mut reader = Reader(frame);
+    let declared_length: u32 = reader.take().map(u32::from_be_bytes)?;
+    if usize::try_from(declared_length).ok() != Some(reader.0.len()) {
+        return Err(EnvelopeError::Length(declared_length));
     }
-    let count = rest.u16()?;
+    let count = reader.u16()?;
     if usize::from(count) > ENVELOPES_MAX {
         return Err(EnvelopeError::Count(count));
     }
     let mut envelopes = Vec::new();
     for _ in 0..count {
-        envelopes.push(envelope(&mut rest)?);
+        envelopes.push(envelope(&mut reader)?);
     }
-    match rest.0.len() {
+    match reader.0.len() {
         0 => Ok(envelopes),
         left => Err(MessageError::Long(left).into()),
     }
@@ -177,24 +177,24 @@ pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
 
 /// `length u16 | UTF-8`; nothing, and `false`, when the name is not lawful.
 pub(super) fn put_group(group: &str, out: &mut Vec<u8>) -> bool {
-    let lawful = u16::try_from(group.len()).ok().filter(|_| (1..=GROUP_BYTES_MAX).contains(&group.len()));
-    let Some(length) = lawful else { return false };
+    let valid_length = u16::try_from(group.len()).ok().filter(|_| (1..=GROUP_BYTES_MAX).contains(&group.len()));
+    let Some(length) = valid_length else { return false };
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(group.as_bytes());
     true
 }
 
-pub(super) fn group<'b>(rest: &mut Rest<'b>) -> Result<&'b str, EnvelopeError> {
-    let length = usize::from(rest.u16()?);
+pub(super) fn group<'b>(reader: &mut Reader<'b>) -> Result<&'b str, EnvelopeError> {
+    let length = usize::from(reader.u16()?);
     if !(1..=GROUP_BYTES_MAX).contains(&length) {
         return Err(EnvelopeError::Group);
     }
-    std::str::from_utf8(rest.slice(length)?).map_err(|_| EnvelopeError::Group)
+    std::str::from_utf8(reader.slice(length)?).map_err(|_| EnvelopeError::Group)
 }
 
-fn envelope(rest: &mut Rest<'_>) -> Result<Envelope, EnvelopeError> {
-    let group = group(rest)?;
-    let (from, to) = (rest.member()?, rest.member()?);
-    let length = usize::from(rest.u16()?);
-    Ok(Envelope { group: group.into(), from, to, message: Message::decode(rest.slice(length)?)? })
+fn envelope(reader: &mut Reader<'_>) -> Result<Envelope, EnvelopeError> {
+    let group = group(reader)?;
+    let (from, to) = (reader.member()?, reader.member()?);
+    let length = usize::from(reader.u16()?);
+    Ok(Envelope { group: group.into(), from, to, message: Message::decode(reader.slice(length)?)? })
 }

@@ -33,7 +33,7 @@ impl Membership {
     /// A member that joins a group which exists already begins with `Membership::default()`: it knows nobody, stands for nothing,
     /// and learns the members from the leader's first heartbeat.
     #[must_use]
-    pub fn first(voters: impl IntoIterator<Item = MemberId>) -> Membership {
+    pub fn initial(voters: impl IntoIterator<Item = MemberId>) -> Membership {
         let id = MembershipId { term: Term(0), version: 1 };
         Membership { id, voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
@@ -52,7 +52,7 @@ impl Membership {
 
     /// What a majority of the voters has reached: of `value` of each voter the `quorum`-th largest. `None` without voters.
     #[must_use]
-    pub fn reached<T: Ord>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
+    pub fn quorum_value<T: Ord>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
         let mut values: Vec<T> = self.voters.iter().map(|member| value(*member)).collect();
         values.sort_unstable_by(|one, other| other.cmp(one));
         values.into_iter().nth(self.quorum() - 1)
@@ -74,14 +74,14 @@ impl Membership {
 mod tests {
     use super::*;
 
-    fn check(values: &[i64], reached: Option<i64>) {
-        let membership = Membership::first((0..).map(MemberId).take(values.len()));
+    fn check(values: &[i64], expected: Option<i64>) {
+        let membership = Membership::initial((0..).map(MemberId).take(values.len()));
         let value = |member: MemberId| values[usize::try_from(member.0).unwrap()];
-        assert_eq!(membership.reached(value), reached, "{values:?}");
+        assert_eq!(membership.quorum_value(value), expected, "{values:?}");
     }
 
     #[test]
-    fn a_majority_has_reached_the_quorum_th_largest() {
+    fn quorum_value_is_the_highest_that_a_majority_has_reached() {
         check(&[], None);
         check(&[7], Some(7));
         check(&[7, 3], Some(3));
@@ -91,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn learners_and_strangers_do_not_count() {
-        let mut membership = Membership::first([MemberId(0), MemberId(1), MemberId(2)]);
+    fn learners_and_non_members_do_not_count() {
+        let mut membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
         membership.learners.insert(MemberId(3));
         let is_quorum = |members: &[u32]| membership.is_quorum(&members.iter().copied().map(MemberId).collect());
         assert!(is_quorum(&[0, 2]) && !is_quorum(&[0, 3]) && !is_quorum(&[1, 3, 4]));

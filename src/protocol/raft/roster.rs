@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::codec::Rest;
+use super::codec::Reader;
 use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, group, put_group};
 use super::{Envelope, MemberId, decode_frame};
 
 /// Stands where a frame of envelopes has their number, which is at most [`super::ENVELOPES_MAX`].
-const ROSTER: u16 = u16::MAX;
+const ROSTER_MARKER: u16 = u16::MAX;
 
 /// Members of one container at most.
 pub const ROSTER_MAX: usize = 1_024;
 
 /// The members in one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Life>);
+pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Incarnation>);
 
 /// Which life of a member this is: grows whenever the container starts it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Life(pub u32);
+pub struct Incarnation(pub u32);
 
 /// What comes on a stream after the greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,22 +34,22 @@ impl Roster {
     /// Appends it as one frame: `length u32 | ROSTER u16 | count u16 | count x (group u16 + UTF-8, member u32, life u32)`. Groups without a lawful
     /// name and members beyond [`ROSTER_MAX`] are left out.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let begin = out.len();
+        let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEAD_BYTES + 2]);
         let mut count = 0_u16;
-        for ((group, member), life) in &self.0 {
+        for ((group, member), incarnation) in &self.0 {
             if usize::from(count) == ROSTER_MAX || !put_group(group, out) {
                 continue;
             }
             out.extend_from_slice(&member.0.to_be_bytes());
-            out.extend_from_slice(&life.0.to_be_bytes());
+            out.extend_from_slice(&incarnation.0.to_be_bytes());
             count += 1;
         }
         // ROSTER_MAX times some 300 bytes.
-        let length = u32::try_from(out.len() - begin - 4).unwrap_or(u32::MAX);
-        out[begin..begin + 4].copy_from_slice(&length.to_be_bytes());
-        out[begin + 4..begin + 6].copy_from_slice(&ROSTER.to_be_bytes());
-        out[begin + 6..begin + 8].copy_from_slice(&count.to_be_bytes());
+        let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+        out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+        out[start + 4..start + 6].copy_from_slice(&ROSTER_MARKER.to_be_bytes());
+        out[start + 6..start + 8].copy_from_slice(&count.to_be_bytes());
     }
 }
 
@@ -59,21 +59,21 @@ impl Frame {
     /// # Errors
     /// [`EnvelopeError`]; the stream cannot be trusted any more.
     pub fn decode(frame: &[u8]) -> Result<Frame, EnvelopeError> {
-        let mut rest = Rest(frame);
-        let length: u32 = rest.take().map(u32::from_be_bytes)?;
-        if rest.u16()? != ROSTER {
+        let mut reader = Reader(frame);
+        let length: u32 = reader.take().map(u32::from_be_bytes)?;
+        if reader.u16()? != ROSTER_MARKER {
             return decode_frame(frame).map(Frame::Letters);
         }
-        let count = rest.u16()?;
+        let count = reader.u16()?;
         if usize::from(count) > ROSTER_MAX {
             return Err(EnvelopeError::Count(count));
         }
         let mut roster = Roster::default();
         for _ in 0..count {
-            let (group, member) = (group(&mut rest)?, rest.member()?);
-            roster.0.insert((group.into(), member), Life(rest.take().map(u32::from_be_bytes)?));
+            let (group, member) = (group(&mut reader)?, reader.member()?);
+            roster.0.insert((group.into(), member), Incarnation(reader.take().map(u32::from_be_bytes)?));
         }
-        if rest.0.is_empty() { Ok(Frame::Roster(roster)) } else { Err(EnvelopeError::Length(length)) }
+        if reader.0.is_empty() { Ok(Frame::Roster(roster)) } else { Err(EnvelopeError::Length(length)) }
     }
 }
 
@@ -83,12 +83,12 @@ mod tests {
     use super::*;
 
     fn roster(members: &[(&str, u32, u32)]) -> Roster {
-        let entry = |(group, member, life): &(&str, u32, u32)| (((*group).into(), MemberId(*member)), Life(*life));
+        let entry = |(group, member, incarnation): &(&str, u32, u32)| (((*group).into(), MemberId(*member)), Incarnation(*incarnation));
         Roster(members.iter().map(entry).collect())
     }
 
     #[test]
-    fn frames_come_back_and_are_told_apart() {
+    fn roster_and_envelope_frames_round_trip() {
         let check = |frame: Frame| {
             let mut bytes = Vec::new();
             match &frame {
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_panic_and_none_pass_that_are_no_roster() {
+    fn malformed_rosters_are_rejected_without_panic() {
         let mut bytes = Vec::new();
         roster(&[("g", 0, 1), ("h", 1, 1)]).encode(&mut bytes);
         for at in 0..bytes.len() {
@@ -114,7 +114,7 @@ mod tests {
             for value in [0, 1, 0x7F, 0xFF] {
                 let mut other = bytes.clone();
                 other[at] = value;
-                let _whatever_it_is = Frame::decode(&other);
+                let _any_result = Frame::decode(&other);
             }
         }
         assert_eq!(Frame::decode(&[&bytes[..], &[0]].concat()), Err(EnvelopeError::Length(26)));

@@ -61,7 +61,7 @@ fn envelope() -> impl Strategy<Value = Envelope> {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
-    fn messages_come_back_and_nothing_less_does(message in message()) {
+    fn messages_round_trip_and_truncated_ones_are_rejected(message in message()) {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         prop_assert_eq!(Message::decode(&bytes), Ok(message));
@@ -73,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_refused_or_have_one_form(bytes in proptest::collection::vec(any::<u8>(), 0..80), kind in 0..9_u8) {
+    fn arbitrary_bytes_are_rejected_or_canonical(bytes in proptest::collection::vec(any::<u8>(), 0..80), kind in 0..9_u8) {
         let bytes = [&[kind], &bytes[..]].concat();
         if let Ok(message) = Message::decode(&bytes) {
             let mut again = Vec::new();
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn envelopes_come_back(envelopes in proptest::collection::vec(envelope(), 0..8)) {
+    fn envelopes_round_trip(envelopes in proptest::collection::vec(envelope(), 0..8)) {
         let mut bytes = Vec::new();
         prop_assert_eq!(encode_frame(&envelopes, &mut bytes), envelopes.len());
         prop_assert_eq!(frame_length(&bytes), Ok(Some(bytes.len())));
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn turned_frames_are_refused_or_other_envelopes(envelopes in proptest::collection::vec(envelope(), 1..4), at in any::<u16>(), bit in 0..8) {
+    fn a_flipped_bit_never_decodes_to_the_same_envelopes(envelopes in proptest::collection::vec(envelope(), 1..4), at in any::<u16>(), bit in 0..8) {
         let mut bytes = Vec::new();
         encode_frame(&envelopes, &mut bytes);
         let at = usize::from(at) % bytes.len();
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn a_frame_takes_as_many_letters_as_fit() {
+fn a_frame_takes_as_many_envelopes_as_fit() {
     let envelope = |group: &str| Envelope {
         group: group.into(),
         from: MemberId(0),
@@ -121,14 +121,14 @@ fn a_frame_takes_as_many_letters_as_fit() {
 }
 
 #[test]
-fn bytes_are_as_the_page_says() {
+fn encoding_matches_the_documented_layout() {
     let check = |message: Message, expected: &[u8]| {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         assert_eq!(bytes, expected);
     };
     check(Message::TakeOver { term: Term(0x0102_0304) }, &[7, 1, 2, 3, 4]);
-    let mut membership = Membership::first([MemberId(1), MemberId(2)]);
+    let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
     membership.learners.insert(MemberId(5));
     let log = LogEnd { epoch: Term(3), end: PhysicalOffset(0x0A0B) };
     let expected = [
@@ -153,13 +153,13 @@ fn lengths_and_lists_are_bounded() {
 }
 
 #[test]
-fn greetings_come_back() {
+fn greetings_round_trip() {
     let greeting = Greeting { container: 0x0102 << 100 };
     let bytes = greeting.encode();
     assert_eq!(Greeting::decode(&bytes), Ok(greeting));
-    let mut later = bytes;
-    later[5] = 2;
-    assert_eq!(Greeting::decode(&later), Err(EnvelopeError::Version(2)));
+    let mut newer_version = bytes;
+    newer_version[5] = 2;
+    assert_eq!(Greeting::decode(&newer_version), Err(EnvelopeError::Version(2)));
     assert_eq!(Greeting::decode(&[0; GREETING_BYTES]), Err(EnvelopeError::Greeting));
     assert_ne!(GREETING, crate::protocol::ha::GREETING);
 }

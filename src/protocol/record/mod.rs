@@ -97,33 +97,33 @@ pub enum BodyCrc {
 
 /// The first eight bytes of a record: enough to walk from one to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordHead {
+pub struct RecordHeader {
     /// Bytes of the whole record, at least [`RECORD_SIZE_MIN`]. Not checked against any upper limit.
     pub total_size: usize,
     /// [`MAGIC_V1`] or [`MAGIC_V2`].
     pub magic: i32,
 }
 
-impl RecordHead {
+impl RecordHeader {
     /// Reads size and magic.
     ///
     /// # Errors
     /// Fewer than eight bytes, the filler at the end of a file, another magic, or a size no record has.
-    pub fn parse(bytes: &[u8]) -> Result<RecordHead, RecordError> {
+    pub fn parse(bytes: &[u8]) -> Result<RecordHeader, RecordError> {
         let words = bytes
             .first_chunk::<BLANK_SIZE>()
             .ok_or(RecordError::NeedMore { needed: BLANK_SIZE, available: bytes.len() })?;
         let [a, b, c, d, magic @ ..] = *words;
-        let stated = i32::from_be_bytes([a, b, c, d]);
+        let declared_size = i32::from_be_bytes([a, b, c, d]);
         let magic = i32::from_be_bytes(magic);
         match magic {
             MAGIC_V1 | MAGIC_V2 => {}
-            BLANK_MAGIC => return Err(RecordError::Blank { remaining: stated }),
+            BLANK_MAGIC => return Err(RecordError::Blank { remaining: declared_size }),
             magic => return Err(RecordError::BadMagic { magic }),
         }
-        match usize::try_from(stated) {
-            Ok(total_size) if total_size >= RECORD_SIZE_MIN => Ok(RecordHead { total_size, magic }),
-            _ => Err(RecordError::LengthMismatch { stated, needed: RECORD_SIZE_MIN as i64 }),
+        match usize::try_from(declared_size) {
+            Ok(total_size) if total_size >= RECORD_SIZE_MIN => Ok(RecordHeader { total_size, magic }),
+            _ => Err(RecordError::LengthMismatch { stated: declared_size, needed: RECORD_SIZE_MIN as i64 }),
         }
     }
 }
@@ -145,16 +145,16 @@ impl<'a> RecordFrame<'a> {
     /// Where the lengths of topic and properties stand, as far as the lengths before them lead there.
     #[must_use]
     pub fn lengths_at(record: &[u8]) -> Vec<usize> {
-        let int = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
-        let Some(sys_flag) = int(SYS_FLAG_AT) else { return Vec::new() };
-        let v6 = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
-        let body_at = RECORD_SIZE_MIN - 3 + 12 * v6;
-        let body = int(body_at - 4).and_then(|len| usize::try_from(len).ok()).unwrap_or(usize::MAX);
+        let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
+        let Some(sys_flag) = i32_at(SYS_FLAG_AT) else { return Vec::new() };
+        let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
+        let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
+        let body = i32_at(body_at - 4).and_then(|len| usize::try_from(len).ok()).unwrap_or(usize::MAX);
         let topic_at = body_at.saturating_add(body);
         let Some([high, low]) = record.get(topic_at..).and_then(<[u8]>::first_chunk).copied() else {
             return Vec::new();
         };
-        let is_v1 = int(4) == Some(MAGIC_V1);
+        let is_v1 = i32_at(4) == Some(MAGIC_V1);
         let topic = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
         vec![topic_at, topic_at + topic]
     }
@@ -162,27 +162,27 @@ impl<'a> RecordFrame<'a> {
     /// The frame of exactly these bytes; none when they are no record.
     #[must_use]
     pub fn parse(record: &'a [u8]) -> Option<RecordFrame<'a>> {
-        let int = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
-        let head = RecordHead::parse(record).ok().filter(|head| head.total_size == record.len())?;
-        let sys_flag = int(SYS_FLAG_AT)?;
-        let v6 = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
-        let body_at = RECORD_SIZE_MIN - 3 + 12 * v6;
+        let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
+        let header = RecordHeader::parse(record).ok().filter(|header| header.total_size == record.len())?;
+        let sys_flag = i32_at(SYS_FLAG_AT)?;
+        let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
+        let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
         // Clients take no port above 65535.
         let store_time_at = store_timestamp_at(record);
-        let has_ports = record.get(store_time_at - 4..store_time_at - 2)? == [0; 2]
+        let has_valid_ports = record.get(store_time_at - 4..store_time_at - 2)? == [0; 2]
             && record.get(body_at - 20..body_at - 18)? == [0; 2];
-        let body_end = body_at.checked_add(usize::try_from(int(body_at - 4)?).ok()?)?;
+        let body_end = body_at.checked_add(usize::try_from(i32_at(body_at - 4)?).ok()?)?;
         let rest = record.get(body_end..)?;
-        let topic = match head.magic {
+        let topic = match header.magic {
             MAGIC_V1 => 1 + usize::from(*rest.first()?),
             _ => 2 + usize::from(u16::from_be_bytes(*rest.first_chunk()?)),
         };
         let properties = usize::from(u16::from_be_bytes(*rest.get(topic..)?.first_chunk()?));
         let physical_offset = i64::from_be_bytes(*record.get(PHYSICAL_OFFSET_AT..)?.first_chunk()?);
-        (has_ports && rest.len() == topic + 2 + properties).then_some(RecordFrame {
+        (has_valid_ports && rest.len() == topic + 2 + properties).then_some(RecordFrame {
             physical_offset: PhysicalOffset(physical_offset),
             sys_flag,
-            body_crc: int(8)?.cast_unsigned(),
+            body_crc: i32_at(8)?.cast_unsigned(),
             body: &record[body_at..body_end],
         })
     }
@@ -233,42 +233,42 @@ impl<'a> RecordView<'a> {
     /// # Errors
     /// [`RecordError`] with what is there instead.
     pub fn parse(bytes: &'a [u8], body_crc: BodyCrc) -> Result<RecordView<'a>, RecordError> {
-        let head = RecordHead::parse(bytes)?;
+        let header = RecordHeader::parse(bytes)?;
         let bytes = bytes
-            .get(..head.total_size)
-            .ok_or(RecordError::NeedMore { needed: head.total_size, available: bytes.len() })?;
+            .get(..header.total_size)
+            .ok_or(RecordError::NeedMore { needed: header.total_size, available: bytes.len() })?;
         let mut rest = Reader { record: bytes, at: 8 };
-        let stored_crc = u32::from_be_bytes(rest.fixed()?);
-        let queue_id = QueueId(i32::from_be_bytes(rest.fixed()?));
-        let flag = i32::from_be_bytes(rest.fixed()?);
-        let queue_offset = QueueOffset(i64::from_be_bytes(rest.fixed()?));
-        let physical_offset = PhysicalOffset(i64::from_be_bytes(rest.fixed()?));
-        let sys_flag = i32::from_be_bytes(rest.fixed()?);
-        let born_timestamp = Millis(i64::from_be_bytes(rest.fixed()?));
+        let stored_crc = u32::from_be_bytes(rest.read_array()?);
+        let queue_id = QueueId(i32::from_be_bytes(rest.read_array()?));
+        let flag = i32::from_be_bytes(rest.read_array()?);
+        let queue_offset = QueueOffset(i64::from_be_bytes(rest.read_array()?));
+        let physical_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
+        let sys_flag = i32::from_be_bytes(rest.read_array()?);
+        let born_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
         let born_host = rest.host("born host", sys_flag & BORN_HOST_V6 != 0)?;
-        let store_timestamp = Millis(i64::from_be_bytes(rest.fixed()?));
+        let store_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
         let store_host = rest.host("store host", sys_flag & STORE_HOST_V6 != 0)?;
-        let reconsume_times = i32::from_be_bytes(rest.fixed()?);
-        let prepared_transaction_offset = PhysicalOffset(i64::from_be_bytes(rest.fixed()?));
-        let body_length = i32::from_be_bytes(rest.fixed()?);
+        let reconsume_times = i32::from_be_bytes(rest.read_array()?);
+        let prepared_transaction_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
+        let body_length = i32::from_be_bytes(rest.read_array()?);
         let body = rest.take(i64::from(body_length))?;
-        let topic_length = match head.magic {
-            MAGIC_V1 => i64::from(u8::from_be_bytes(rest.fixed()?)),
-            _ => i64::from(i16::from_be_bytes(rest.fixed()?)),
+        let topic_length = match header.magic {
+            MAGIC_V1 => i64::from(u8::from_be_bytes(rest.read_array()?)),
+            _ => i64::from(i16::from_be_bytes(rest.read_array()?)),
         };
         let topic =
             std::str::from_utf8(rest.take(topic_length)?).map_err(|_| RecordError::Malformed { field: "topic" })?;
-        let properties_length = i16::from_be_bytes(rest.fixed()?);
+        let properties_length = i16::from_be_bytes(rest.read_array()?);
         let properties = rest.take(i64::from(properties_length))?;
         if rest.at != bytes.len() {
-            return Err(rest.mismatch(0));
+            return Err(rest.length_mismatch(0));
         }
         if body_crc == BodyCrc::Check && !body.is_empty() {
             check_crc(stored_crc, body)?;
         }
         Ok(RecordView {
             bytes,
-            magic: head.magic,
+            magic: header.magic,
             body_crc: stored_crc,
             queue_id,
             flag,
@@ -357,9 +357,9 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn fixed<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
         let value = self.record.get(self.at..).and_then(<[u8]>::first_chunk);
-        let value = *value.ok_or_else(|| self.mismatch(N as i64))?;
+        let value = *value.ok_or_else(|| self.length_mismatch(N as i64))?;
         self.at += N;
         Ok(value)
     }
@@ -367,23 +367,23 @@ impl<'a> Reader<'a> {
     fn take(&mut self, length: i64) -> Result<&'a [u8], RecordError> {
         let end = usize::try_from(length).ok().and_then(|length| self.at.checked_add(length));
         let part = end.and_then(|end| self.record.get(self.at..end));
-        let part = part.ok_or_else(|| self.mismatch(length))?;
+        let part = part.ok_or_else(|| self.length_mismatch(length))?;
         self.at += part.len();
         Ok(part)
     }
 
     fn host(&mut self, field: &'static str, v6: bool) -> Result<SocketAddr, RecordError> {
         let ip: IpAddr =
-            if v6 { Ipv6Addr::from(self.fixed::<16>()?).into() } else { Ipv4Addr::from(self.fixed::<4>()?).into() };
-        let port = u16::try_from(u32::from_be_bytes(self.fixed()?));
+            if v6 { Ipv6Addr::from(self.read_array::<16>()?).into() } else { Ipv4Addr::from(self.read_array::<4>()?).into() };
+        let port = u16::try_from(u32::from_be_bytes(self.read_array()?));
         let port = port.map_err(|_| RecordError::Malformed { field })?;
         Ok(SocketAddr::new(ip, port))
     }
 
-    fn mismatch(&self, more: i64) -> RecordError {
+    fn length_mismatch(&self, extra_bytes: i64) -> RecordError {
         RecordError::LengthMismatch {
             stated: i32::try_from(self.record.len()).unwrap_or(i32::MAX),
-            needed: (self.at as i64).saturating_add(more),
+            needed: (self.at as i64).saturating_add(extra_bytes),
         }
     }
 }
@@ -447,8 +447,8 @@ pub(super) fn properties_length(properties: &[u8]) -> Result<i16, EncodeError> {
 pub fn size_of(record: &NewRecord<'_>) -> usize {
     let host = |host: &SocketAddr| if host.is_ipv6() { 12 } else { 0 };
     let topic_length = usize::from(record.topic.len() > TOPIC_LENGTH_V1_MAX);
-    let texts = record.body.len() + record.topic.len() + record.properties.len();
-    RECORD_SIZE_MIN + host(&record.born_host) + host(&record.store_host) + topic_length + texts
+    let variable_bytes = record.body.len() + record.topic.len() + record.properties.len();
+    RECORD_SIZE_MIN + host(&record.born_host) + host(&record.store_host) + topic_length + variable_bytes
 }
 
 /// Appends the record with queue offset, physical offset and store timestamp 0, for [`patch`] to fill in under the append; returns its size.

@@ -44,7 +44,7 @@ fn check(record: &NewRecord<'_>) {
 }
 
 #[test]
-fn records_of_every_shape_come_back() {
+fn records_of_every_shape_round_trip() {
     let v6: SocketAddr = "[::1]:1".parse().unwrap();
     check(&sample());
     check(&NewRecord { born_host: v6, ..sample() });
@@ -57,7 +57,7 @@ fn records_of_every_shape_come_back() {
 }
 
 #[test]
-fn the_layout_is_java_s() {
+fn the_layout_matches_java() {
     let bytes = encoded(&sample());
     assert_eq!(bytes.len(), RECORD_SIZE_MIN + 5 + 6 + 18);
     assert_eq!(bytes[4..8], [0xDA, 0xA3, 0x20, 0xA7]);
@@ -76,9 +76,9 @@ fn check_error(bytes: &[u8], expected: RecordError) {
 }
 
 #[test]
-fn what_is_no_record_says_why() {
+fn malformed_records_give_specific_errors() {
     let good = encoded(&sample());
-    let with = |at: usize, value: &[u8]| {
+    let corrupted = |at: usize, value: &[u8]| {
         let mut bad = good.to_vec();
         bad[at..at + value.len()].copy_from_slice(value);
         bad
@@ -88,17 +88,17 @@ fn what_is_no_record_says_why() {
     check_error(&good[..119], RecordError::NeedMore { needed: 120, available: 119 });
     check_error(&blank(123), RecordError::Blank { remaining: 123 });
     check_error(&[0; 100], RecordError::BadMagic { magic: 0 });
-    check_error(&with(0, &[0xFF; 4]), mismatch(-1, 91));
-    check_error(&with(0, &[0, 0, 0, 119]), mismatch(119, 120));
-    check_error(&with(84, &[0x7F, 0xFF, 0xFF, 0xFF]), mismatch(120, 88 + i64::from(i32::MAX)));
-    check_error(&with(84, &[0xFF; 4]), mismatch(120, 87));
-    check_error(&with(93, &[0xFF]), mismatch(120, 94 + 255));
-    check_error(&with(100, &[0, 17]), mismatch(120, 119));
-    check_error(&with(52, &[0, 1, 0, 0]), RecordError::Malformed { field: "born host" });
-    check_error(&with(94, &[0xFF]), RecordError::Malformed { field: "topic" });
+    check_error(&corrupted(0, &[0xFF; 4]), mismatch(-1, 91));
+    check_error(&corrupted(0, &[0, 0, 0, 119]), mismatch(119, 120));
+    check_error(&corrupted(84, &[0x7F, 0xFF, 0xFF, 0xFF]), mismatch(120, 88 + i64::from(i32::MAX)));
+    check_error(&corrupted(84, &[0xFF; 4]), mismatch(120, 87));
+    check_error(&corrupted(93, &[0xFF]), mismatch(120, 94 + 255));
+    check_error(&corrupted(100, &[0, 17]), mismatch(120, 119));
+    check_error(&corrupted(52, &[0, 1, 0, 0]), RecordError::Malformed { field: "born host" });
+    check_error(&corrupted(94, &[0xFF]), RecordError::Malformed { field: "topic" });
     let (stored, computed) = (body_crc(b"hello"), body_crc(b"hellO"));
-    check_error(&with(92, b"O"), RecordError::BadCrc { stored, computed });
-    assert!(RecordView::parse(&with(92, b"O"), BodyCrc::Trust).is_ok());
+    check_error(&corrupted(92, b"O"), RecordError::BadCrc { stored, computed });
+    assert!(RecordView::parse(&corrupted(92, b"O"), BodyCrc::Trust).is_ok());
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_long_topic_may_have_a_length_of_one_byte() {
 }
 
 #[test]
-fn what_does_not_fit_is_not_encoded() {
+fn oversized_fields_are_not_encoded() {
     let mut out = BytesMut::new();
     let long = vec![b'x'; 32768];
     let properties = NewRecord { properties: &long, ..sample() };
@@ -123,7 +123,7 @@ fn what_does_not_fit_is_not_encoded() {
 }
 
 #[test]
-fn records_follow_one_another() {
+fn consecutive_records_are_iterated() {
     let mut bytes = encoded(&sample());
     bytes.unsplit(encoded(&NewRecord { body: b"second", ..sample() }));
     let bodies: Vec<_> = records(&bytes, BodyCrc::Check).map(|record| record.map(|view| view.body)).collect();
@@ -135,7 +135,7 @@ fn records_follow_one_another() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
-    fn every_record_comes_back(
+    fn every_record_round_trips(
         (topic, queue_id, flag, sys_flag) in ("[a-z%_]{0,200}", any::<i32>(), any::<i32>(), any::<i32>()),
         (born_host, store_host, times) in (any::<SocketAddr>(), any::<SocketAddr>(), any::<i32>()),
         (body, properties) in (any::<Vec<u8>>(), any::<Vec<u8>>()),

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::value::{Incomparable, Value, compare, compare_amounts};
+use super::value::{Incomparable, Value, compare, compare_numeric};
 
 /// The cost of one node of an expression, beside the bytes that it scans.
 const NODE_COST: usize = 10;
@@ -26,61 +26,61 @@ pub(super) enum Expression {
     Or(Vec<Expression>),
     Equal(Box<[Expression; 2]>),
     IsNull(Box<Expression>),
-    Ordered(Order, Box<[Expression; 2]>),
+    Comparison(ComparisonOp, Box<[Expression; 2]>),
     /// `x BETWEEN low AND high`, or NOT.
     Between {
         operands: Box<[Expression; 3]>,
-        not: bool,
+        negated: bool,
     },
     /// `property IN (texts)`, or NOT. The texts are sorted.
     In {
         property: PropertyIndex,
         texts: Vec<String>,
-        not: bool,
+        negated: bool,
     },
     /// `x CONTAINS 'part'` and its like, or NOT.
-    Part {
-        place: Place,
-        of: Box<Expression>,
-        part: String,
-        not: bool,
+    Substring {
+        position: MatchPosition,
+        operand: Box<Expression>,
+        pattern: String,
+        negated: bool,
     },
 }
 
 /// `<` and its like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum ComparisonOp {
     Less,
     LessOrEqual,
     Greater,
     GreaterOrEqual,
 }
 
-impl Order {
-    fn allows(self, found: Ordering) -> bool {
+impl ComparisonOp {
+    fn is_satisfied_by(self, ordering: Ordering) -> bool {
         match self {
-            Order::Less => found.is_lt(),
-            Order::LessOrEqual => found.is_le(),
-            Order::Greater => found.is_gt(),
-            Order::GreaterOrEqual => found.is_ge(),
+            ComparisonOp::Less => ordering.is_lt(),
+            ComparisonOp::LessOrEqual => ordering.is_le(),
+            ComparisonOp::Greater => ordering.is_gt(),
+            ComparisonOp::GreaterOrEqual => ordering.is_ge(),
         }
     }
 }
 
 /// Where a part of a text is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum MatchPosition {
     Start,
     Anywhere,
     End,
 }
 
-impl Place {
-    fn has(self, text: &str, part: &str) -> bool {
+impl MatchPosition {
+    fn matches(self, text: &str, pattern: &str) -> bool {
         match self {
-            Place::Start => text.starts_with(part),
-            Place::Anywhere => text.contains(part),
-            Place::End => text.ends_with(part),
+            MatchPosition::Start => text.starts_with(pattern),
+            MatchPosition::Anywhere => text.contains(pattern),
+            MatchPosition::End => text.ends_with(pattern),
         }
     }
 }
@@ -88,7 +88,7 @@ impl Place {
 /// The values that a message has for the expression's properties, by [`PropertyIndex`].
 pub(super) type Properties<'a> = [Option<&'a str>];
 
-type Answer = Result<Option<bool>, Incomparable>;
+type ConditionResult = Result<Option<bool>, Incomparable>;
 
 impl Expression {
     /// Whether it may stand beside AND, OR and NOT, and not beside `<`.
@@ -111,14 +111,14 @@ impl Expression {
                 scans[*property] += 1;
                 0
             }
-            Expression::Negative(of) | Expression::Not(of) | Expression::IsNull(of) => of.cost(scans),
+            Expression::Negative(operand) | Expression::Not(operand) | Expression::IsNull(operand) => operand.cost(scans),
             Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scans),
             Expression::Equal(operands) => match &**operands {
                 // The comparison ends with the literal, however long the property is.
                 [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scans),
                 operands => sum(operands, scans),
             },
-            Expression::Ordered(_, operands) => sum(&**operands, scans),
+            Expression::Comparison(_, operands) => sum(&**operands, scans),
             Expression::Between { operands, .. } => {
                 // The value is parsed once for each bound.
                 if let Expression::Property(property) = operands[0] {
@@ -130,7 +130,7 @@ impl Expression {
                 let comparisons = texts.len().checked_ilog2().unwrap_or(0) as usize + 1;
                 comparisons * (NODE_COST + texts.iter().map(String::len).max().unwrap_or(0))
             }
-            Expression::Part { of, part, .. } => of.cost(scans) + part.len(),
+            Expression::Substring { operand, pattern: part, .. } => operand.cost(scans) + part.len(),
         };
         NODE_COST + operands
     }
@@ -140,50 +140,50 @@ impl Expression {
         match self {
             Expression::Literal(value) => Ok(value.as_ref().map(Value::borrowed)),
             Expression::Property(property) => Ok(properties[*property].map(Value::Text)),
-            Expression::Negative(of) => Ok(of.value(properties)?.and_then(Value::negated)),
-            condition => Ok(condition.holds(properties)?.map(Value::Boolean)),
+            Expression::Negative(operand) => Ok(operand.value(properties)?.and_then(Value::negated)),
+            condition => Ok(condition.evaluate(properties)?.map(Value::Boolean)),
         }
     }
 
     /// Whether a message meets it; `None` is SQL's unknown.
-    pub(super) fn holds<'a>(&'a self, properties: &Properties<'a>) -> Answer {
+    pub(super) fn evaluate<'a>(&'a self, properties: &Properties<'a>) -> ConditionResult {
         match self {
             Expression::Literal(_) | Expression::Property(_) | Expression::Negative(_) => {
                 let value = self.value(properties)?;
                 Ok(value.and_then(|value| if let Value::Boolean(value) = value { Some(value) } else { None }))
             }
             Expression::Condition(property) => Ok(properties[*property].map(|_| false)),
-            Expression::Not(condition) => Ok(condition.holds(properties)?.map(|holds| !holds)),
-            Expression::And(conditions) => joined(false, conditions.iter().map(|one| one.holds(properties))),
-            Expression::Or(conditions) => joined(true, conditions.iter().map(|one| one.holds(properties))),
+            Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|holds| !holds)),
+            Expression::And(conditions) => short_circuit(false, conditions.iter().map(|item| item.evaluate(properties))),
+            Expression::Or(conditions) => short_circuit(true, conditions.iter().map(|item| item.evaluate(properties))),
             Expression::Equal(operands) => {
                 let [left, right] = &**operands;
                 equal(left.value(properties)?, right.value(properties)?)
             }
-            Expression::IsNull(of) => Ok(Some(of.value(properties)?.is_none())),
-            Expression::Ordered(order, operands) => {
+            Expression::IsNull(operand) => Ok(Some(operand.value(properties)?.is_none())),
+            Expression::Comparison(op, operands) => {
                 let [left, right] = &**operands;
-                ordered(*order, left.value(properties)?, right, properties)
+                evaluate_comparison(*op, left.value(properties)?, right, properties)
             }
-            Expression::Between { operands, not } => between(operands, *not, properties),
-            Expression::In { property, texts, not } => {
-                let is_one = |text: &str| texts.binary_search_by(|one| one.as_str().cmp(text)).is_ok();
-                Ok(properties[*property].map(|text| is_one(text) != *not))
+            Expression::Between { operands, negated } => between(operands, *negated, properties),
+            Expression::In { property, texts, negated } => {
+                let is_listed = |text: &str| texts.binary_search_by(|item| item.as_str().cmp(text)).is_ok();
+                Ok(properties[*property].map(|text| is_listed(text) != *negated))
             }
-            Expression::Part { place, of, part, not } => {
+            Expression::Substring { position, operand, pattern, negated } => {
                 // Unlike other conditions these are false, not unknown, without the property.
-                let found = if part.is_empty() { None } else { of.value(properties)? };
-                Ok(Some(matches!(found, Some(Value::Text(text)) if place.has(text, part) != *not)))
+                let found = if pattern.is_empty() { None } else { operand.value(properties)? };
+                Ok(Some(matches!(found, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
             }
         }
     }
 }
 
 /// AND or OR: the first answer that decides, which for AND is false and for OR true; else unknown if one of them is.
-fn joined(decisive: bool, answers: impl Iterator<Item = Answer>) -> Answer {
+fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>) -> ConditionResult {
     let mut known = Some(!decisive);
-    for answer in answers {
-        match answer? {
+    for result in results {
+        match result? {
             Some(holds) if holds == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => known = None,
@@ -193,7 +193,7 @@ fn joined(decisive: bool, answers: impl Iterator<Item = Answer>) -> Answer {
 }
 
 /// `=`. Two that are not there are equal, and what is there differs from what is not; the other way round it is unknown.
-fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> Answer {
+fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> ConditionResult {
     match (left, right) {
         (Some(left), Some(right)) => Ok(Some(compare(left, right)?.is_eq())),
         (Some(_), None) => Ok(Some(false)),
@@ -202,15 +202,15 @@ fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> Answer {
     }
 }
 
-fn ordered<'a>(order: Order, left: Option<Value<&str>>, right: &'a Expression, properties: &Properties<'a>) -> Answer {
+fn evaluate_comparison<'a>(op: ComparisonOp, left: Option<Value<&str>>, right: &'a Expression, properties: &Properties<'a>) -> ConditionResult {
     let Some(left) = left else { return Ok(None) };
     let Some(right) = right.value(properties)? else { return Ok(None) };
-    Ok(Some(order.allows(compare_amounts(left, right)?)))
+    Ok(Some(op.is_satisfied_by(compare_numeric(left, right)?)))
 }
 
-fn between<'a>([value, low, high]: &'a [Expression; 3], not: bool, properties: &Properties<'a>) -> Answer {
+fn between<'a>([value, low, high]: &'a [Expression; 3], negated: bool, properties: &Properties<'a>) -> ConditionResult {
     let value = value.value(properties)?;
-    let orders = if not { [Order::Less, Order::Greater] } else { [Order::GreaterOrEqual, Order::LessOrEqual] };
-    let bounds = orders.into_iter().zip([low, high]);
-    joined(not, bounds.map(|(order, bound)| ordered(order, value, bound, properties)))
+    let ops = if negated { [ComparisonOp::Less, ComparisonOp::Greater] } else { [ComparisonOp::GreaterOrEqual, ComparisonOp::LessOrEqual] };
+    let bounds = ops.into_iter().zip([low, high]);
+    short_circuit(negated, bounds.map(|(op, bound)| evaluate_comparison(op, value, bound, properties)))
 }

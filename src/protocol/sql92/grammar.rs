@@ -10,130 +10,130 @@
 
 use hashbrown::HashMap;
 
-use super::expression::{Expression, Order, Place, PropertyIndex};
+use super::expression::{Expression, ComparisonOp, MatchPosition, PropertyIndex};
 use super::value::{self, Value};
-use super::words::{Word, Words};
+use super::words::{Token, Lexer};
 use super::{Filter, LENGTH_MAX, NESTING_MAX, SyntaxError};
 
-type Parsed = Result<Expression, SyntaxError>;
+type ParseResult = Result<Expression, SyntaxError>;
 
 /// Parses the condition that a text begins with.
 pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
-    let words = Words::new(text);
+    let lexer = Lexer::new(text);
     if text.len() > LENGTH_MAX {
-        return Err(words.error(0, "an expression of more than 64 KiB"));
+        return Err(lexer.error(0, "an expression of more than 64 KiB"));
     }
-    let mut parser = Parser { words, place: 0, word: Word::End, nesting: 0, names: HashMap::new() };
-    parser.next()?;
-    let start = parser.place;
-    let expression = parser.any()?;
-    let condition = parser.condition(start, expression)?;
-    let ignored_from = (parser.word != Word::End).then(|| text[..parser.place].chars().count());
+    let mut parser = Parser { lexer, position: 0, token: Token::End, nesting: 0, names: HashMap::new() };
+    parser.advance()?;
+    let start = parser.position;
+    let expression = parser.or_expression()?;
+    let condition = parser.into_condition(start, expression)?;
+    let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
     let mut scans = vec![0; parser.names.len()];
     let fixed_cost = condition.cost(&mut scans);
     Ok(Filter { condition, names: parser.names, scans, fixed_cost, ignored_from })
 }
 
 struct Parser<'t> {
-    words: Words<'t>,
+    lexer: Lexer<'t>,
     /// The word that comes next, and where it stands.
-    word: Word<'t>,
-    place: usize,
+    token: Token<'t>,
+    position: usize,
     nesting: usize,
     names: HashMap<String, PropertyIndex>,
 }
 
 impl<'t> Parser<'t> {
     /// Takes the next word.
-    fn next(&mut self) -> Result<Word<'t>, SyntaxError> {
-        let (place, word) = self.words.next()?;
-        self.place = place;
-        Ok(std::mem::replace(&mut self.word, word))
+    fn advance(&mut self) -> Result<Token<'t>, SyntaxError> {
+        let (position, token) = self.lexer.next_token()?;
+        self.position = position;
+        Ok(std::mem::replace(&mut self.token, token))
     }
 
     /// Takes the next word if it is this one.
-    fn takes(&mut self, word: Word<'_>) -> Result<bool, SyntaxError> {
-        let is_next = self.word == word;
+    fn accept(&mut self, token: Token<'_>) -> Result<bool, SyntaxError> {
+        let is_next = self.token == token;
         if is_next {
-            self.next()?;
+            self.advance()?;
         }
         Ok(is_next)
     }
 
-    fn expect(&mut self, word: Word<'_>, reason: &'static str) -> Result<(), SyntaxError> {
-        if self.takes(word)? { Ok(()) } else { Err(self.error(reason)) }
+    fn expect(&mut self, token: Token<'_>, reason: &'static str) -> Result<(), SyntaxError> {
+        if self.accept(token)? { Ok(()) } else { Err(self.error(reason)) }
     }
 
     fn error(&self, reason: &'static str) -> SyntaxError {
-        self.words.error(self.place, reason)
+        self.lexer.error(self.position, reason)
     }
 
     /// Expressions are read and evaluated by functions that call themselves.
-    fn deeper(&mut self) -> Result<(), SyntaxError> {
+    fn enter_nesting(&mut self) -> Result<(), SyntaxError> {
         self.nesting += 1;
         if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
     }
 
     /// Of several operators side by side each has the one before it as its operand: `a = b = c`.
-    fn link(&mut self, number: usize) -> Result<(), SyntaxError> {
-        if number < 2 { Ok(()) } else { self.deeper() }
+    fn count_chained_operator(&mut self, number: usize) -> Result<(), SyntaxError> {
+        if number < 2 { Ok(()) } else { self.enter_nesting() }
     }
 
     /// What stands at `place`, as something that may be true.
-    fn condition(&self, place: usize, expression: Expression) -> Parsed {
+    fn into_condition(&self, position: usize, expression: Expression) -> ParseResult {
         match expression {
             Expression::Property(property) => Ok(Expression::Condition(property)),
             condition if condition.is_condition() => Ok(condition),
-            _ => Err(self.words.error(place, "a value where a condition is expected")),
+            _ => Err(self.lexer.error(position, "a value where a condition is expected")),
         }
     }
 
-    fn any(&mut self) -> Parsed {
-        self.joined(Word::Or, Parser::all, Expression::Or)
+    fn or_expression(&mut self) -> ParseResult {
+        self.operator_chain(Token::Or, Parser::and_expression, Expression::Or)
     }
 
-    fn all(&mut self) -> Parsed {
-        self.joined(Word::And, Parser::equality, Expression::And)
+    fn and_expression(&mut self) -> ParseResult {
+        self.operator_chain(Token::And, Parser::equality, Expression::And)
     }
 
-    fn joined(
+    fn operator_chain(
         &mut self,
-        by: Word<'_>,
-        part: fn(&mut Self) -> Parsed,
+        operator: Token<'_>,
+        parse_operand: fn(&mut Self) -> ParseResult,
         join: fn(Vec<Expression>) -> Expression,
-    ) -> Parsed {
-        let mut place = self.place;
-        let first = part(self)?;
-        if self.word != by {
+    ) -> ParseResult {
+        let mut position = self.position;
+        let first = parse_operand(self)?;
+        if self.token != operator {
             return Ok(first);
         }
-        let mut conditions = vec![self.condition(place, first)?];
-        while self.takes(by)? {
-            place = self.place;
-            let next = part(self)?;
-            conditions.push(self.condition(place, next)?);
+        let mut conditions = vec![self.into_condition(position, first)?];
+        while self.accept(operator)? {
+            position = self.position;
+            let next = parse_operand(self)?;
+            conditions.push(self.into_condition(position, next)?);
         }
         Ok(join(conditions))
     }
 
-    fn equality(&mut self) -> Parsed {
+    fn equality(&mut self) -> ParseResult {
         let mut left = self.comparison()?;
         for number in 0.. {
-            self.link(number)?;
-            let place = self.place;
-            left = match self.word {
-                Word::Equal | Word::Unequal => {
-                    let is_equal = self.next()? == Word::Equal;
+            self.count_chained_operator(number)?;
+            let position = self.position;
+            left = match self.token {
+                Token::Equal | Token::NotEqual => {
+                    let is_equal = self.advance()? == Token::Equal;
                     let right = self.comparison()?;
-                    let equal = self.equal(place, left, right)?;
+                    let equal = self.build_equal(position, left, right)?;
                     if is_equal { equal } else { Expression::Not(Box::new(equal)) }
                 }
-                Word::Is => {
-                    self.next()?;
-                    let not = self.takes(Word::Not)?;
-                    self.expect(Word::Null, "NULL or NOT NULL is expected after IS")?;
+                Token::Is => {
+                    self.advance()?;
+                    let negated = self.accept(Token::Not)?;
+                    self.expect(Token::Null, "NULL or NOT NULL is expected after IS")?;
                     let is_null = Expression::IsNull(Box::new(left));
-                    if not { Expression::Not(Box::new(is_null)) } else { is_null }
+                    if negated { Expression::Not(Box::new(is_null)) } else { is_null }
                 }
                 _ => break,
             };
@@ -141,144 +141,144 @@ impl<'t> Parser<'t> {
         Ok(left)
     }
 
-    fn equal(&self, place: usize, left: Expression, right: Expression) -> Parsed {
+    fn build_equal(&self, position: usize, left: Expression, right: Expression) -> ParseResult {
         match (&left, &right) {
             (Expression::Literal(None), _) | (_, Expression::Literal(None)) => {
-                Err(self.words.error(place, "nothing is equal to NULL: write IS NULL or IS NOT NULL"))
+                Err(self.lexer.error(position, "nothing is equal to NULL: write IS NULL or IS NOT NULL"))
             }
             (Expression::Literal(Some(Value::Boolean(_))), Expression::Literal(Some(other)))
                 if !matches!(other, Value::Boolean(_)) =>
             {
-                Err(self.words.error(place, "TRUE and FALSE cannot be compared with this"))
+                Err(self.lexer.error(position, "TRUE and FALSE cannot be compared with this"))
             }
             _ => Ok(Expression::Equal(Box::new([left, right]))),
         }
     }
 
-    fn comparison(&mut self) -> Parsed {
+    fn comparison(&mut self) -> ParseResult {
         let mut left = self.operand()?;
         for number in 0.. {
-            self.link(number)?;
-            let place = self.place;
-            let order = match self.word {
-                Word::Less => Order::Less,
-                Word::LessOrEqual => Order::LessOrEqual,
-                Word::Greater => Order::Greater,
-                Word::GreaterOrEqual => Order::GreaterOrEqual,
-                Word::Not | Word::Between | Word::In | Word::Contains | Word::StartsWith | Word::EndsWith => {
-                    left = self.test(left)?;
+            self.count_chained_operator(number)?;
+            let position = self.position;
+            let op = match self.token {
+                Token::Less => ComparisonOp::Less,
+                Token::LessOrEqual => ComparisonOp::LessOrEqual,
+                Token::Greater => ComparisonOp::Greater,
+                Token::GreaterOrEqual => ComparisonOp::GreaterOrEqual,
+                Token::Not | Token::Between | Token::In | Token::Contains | Token::StartsWith | Token::EndsWith => {
+                    left = self.keyword_predicate(left)?;
                     continue;
                 }
                 _ => break,
             };
-            self.next()?;
+            self.advance()?;
             let right = self.operand()?;
-            self.check_amounts(place, &[&left, &right])?;
-            left = Expression::Ordered(order, Box::new([left, right]));
+            self.check_numeric_operands(position, &[&left, &right])?;
+            left = Expression::Comparison(op, Box::new([left, right]));
         }
         Ok(left)
     }
 
     /// Only numbers and properties are less or greater than others.
-    fn check_amounts(&self, place: usize, operands: &[&Expression]) -> Result<(), SyntaxError> {
-        let is_amount = |operand: &&Expression| match operand {
+    fn check_numeric_operands(&self, position: usize, operands: &[&Expression]) -> Result<(), SyntaxError> {
+        let is_numeric = |operand: &&Expression| match operand {
             Expression::Literal(value) => value.as_ref().is_some_and(Value::is_number),
             other => !other.is_condition(),
         };
         let reason = "only numbers and properties are less or greater than others";
-        if operands.iter().all(is_amount) { Ok(()) } else { Err(self.words.error(place, reason)) }
+        if operands.iter().all(is_numeric) { Ok(()) } else { Err(self.lexer.error(position, reason)) }
     }
 
-    fn test(&mut self, left: Expression) -> Parsed {
-        let not = self.takes(Word::Not)?;
-        let place = self.place;
-        let part = match self.next()? {
-            Word::Between => return self.between(place, left, not),
-            Word::In => return self.one_of(place, left, not),
-            Word::Contains => Place::Anywhere,
-            Word::StartsWith => Place::Start,
-            Word::EndsWith => Place::End,
+    fn keyword_predicate(&mut self, left: Expression) -> ParseResult {
+        let negated = self.accept(Token::Not)?;
+        let position = self.position;
+        let match_position = match self.advance()? {
+            Token::Between => return self.between(position, left, negated),
+            Token::In => return self.in_list(position, left, negated),
+            Token::Contains => MatchPosition::Anywhere,
+            Token::StartsWith => MatchPosition::Start,
+            Token::EndsWith => MatchPosition::End,
             _ => {
                 let reason = "BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH is expected after NOT";
-                return Err(self.words.error(place, reason));
+                return Err(self.lexer.error(position, reason));
             }
         };
-        Ok(Expression::Part { place: part, of: Box::new(left), part: self.text()?, not })
+        Ok(Expression::Substring { position: match_position, operand: Box::new(left), pattern: self.string_literal()?, negated })
     }
 
-    fn between(&mut self, place: usize, value: Expression, not: bool) -> Parsed {
+    fn between(&mut self, position: usize, value: Expression, negated: bool) -> ParseResult {
         let low = self.operand()?;
-        self.expect(Word::And, "AND is expected between the bounds of BETWEEN")?;
+        self.expect(Token::And, "AND is expected between the bounds of BETWEEN")?;
         let high = self.operand()?;
-        self.check_amounts(place, &[&value, &low, &high])?;
-        if let (false, Expression::Literal(Some(low)), Expression::Literal(Some(high))) = (not, &low, &high)
+        self.check_numeric_operands(position, &[&value, &low, &high])?;
+        if let (false, Expression::Literal(Some(low)), Expression::Literal(Some(high))) = (negated, &low, &high)
             && value::compare(high.borrowed(), low.borrowed()).is_ok_and(std::cmp::Ordering::is_lt)
         {
-            return Err(self.words.error(place, "the first bound of BETWEEN is greater than the second"));
+            return Err(self.lexer.error(position, "the first bound of BETWEEN is greater than the second"));
         }
-        Ok(Expression::Between { operands: Box::new([value, low, high]), not })
+        Ok(Expression::Between { operands: Box::new([value, low, high]), negated })
     }
 
-    fn one_of(&mut self, place: usize, left: Expression, not: bool) -> Parsed {
-        self.expect(Word::Open, "( is expected after IN")?;
-        let mut texts = vec![self.text()?];
-        while self.takes(Word::Comma)? {
-            texts.push(self.text()?);
+    fn in_list(&mut self, position: usize, left: Expression, negated: bool) -> ParseResult {
+        self.expect(Token::LeftParen, "( is expected after IN")?;
+        let mut texts = vec![self.string_literal()?];
+        while self.accept(Token::Comma)? {
+            texts.push(self.string_literal()?);
         }
-        self.expect(Word::Close, "a comma or ) is expected")?;
+        self.expect(Token::RightParen, "a comma or ) is expected")?;
         texts.sort();
         texts.dedup();
         match left {
-            Expression::Property(property) => Ok(Expression::In { property, texts, not }),
-            _ => Err(self.words.error(place, "a property is expected before IN")),
+            Expression::Property(property) => Ok(Expression::In { property, texts, negated }),
+            _ => Err(self.lexer.error(position, "a property is expected before IN")),
         }
     }
 
-    fn text(&mut self) -> Result<String, SyntaxError> {
-        let Word::Text(text) = self.word else { return Err(self.error("a text in single quotes is expected")) };
-        self.next()?;
+    fn string_literal(&mut self) -> Result<String, SyntaxError> {
+        let Token::Text(text) = self.token else { return Err(self.error("a text in single quotes is expected")) };
+        self.advance()?;
         Ok(text.replace("''", "'"))
     }
 
-    fn operand(&mut self) -> Parsed {
-        let place = self.place;
-        self.deeper()?;
-        let operand = match self.next()? {
-            Word::Plus => self.operand()?,
-            Word::Minus => Expression::Negative(Box::new(self.operand()?)),
-            Word::Not => {
-                let inner = self.place;
+    fn operand(&mut self) -> ParseResult {
+        let position = self.position;
+        self.enter_nesting()?;
+        let operand = match self.advance()? {
+            Token::Plus => self.operand()?,
+            Token::Minus => Expression::Negative(Box::new(self.operand()?)),
+            Token::Not => {
+                let inner = self.position;
                 let operand = self.operand()?;
-                Expression::Not(Box::new(self.condition(inner, operand)?))
+                Expression::Not(Box::new(self.into_condition(inner, operand)?))
             }
-            Word::Open => {
-                let inner = self.any()?;
-                self.expect(Word::Close, ") is expected")?;
+            Token::LeftParen => {
+                let inner = self.or_expression()?;
+                self.expect(Token::RightParen, ") is expected")?;
                 inner
             }
-            Word::Name(name) => {
+            Token::Identifier(name) => {
                 let next = self.names.len();
                 Expression::Property(*self.names.entry_ref(name).or_insert(next))
             }
-            literal => Expression::Literal(self.literal(place, literal)?),
+            literal => Expression::Literal(self.literal(position, literal)?),
         };
         self.nesting -= 1;
         Ok(operand)
     }
 
-    fn literal(&self, place: usize, word: Word<'_>) -> Result<Option<Value<String>>, SyntaxError> {
-        let error = |reason| Err(self.words.error(place, reason));
-        Ok(Some(match word {
-            Word::Null => return Ok(None),
-            Word::True => Value::Boolean(true),
-            Word::False => Value::Boolean(false),
-            Word::Text(text) => Value::Text(text.replace("''", "'")),
-            Word::Whole(digits) => match (digits.parse(), digits.parse()) {
+    fn literal(&self, position: usize, token: Token<'_>) -> Result<Option<Value<String>>, SyntaxError> {
+        let error = |reason| Err(self.lexer.error(position, reason));
+        Ok(Some(match token {
+            Token::Null => return Ok(None),
+            Token::True => Value::Boolean(true),
+            Token::False => Value::Boolean(false),
+            Token::Text(text) => Value::Text(text.replace("''", "'")),
+            Token::Integer(digits) => match (digits.parse(), digits.parse()) {
                 (Ok(number), _) => Value::Int(number),
                 (_, Ok(number)) => Value::Long(number),
                 _ => return error("a number greater than 9223372036854775807"),
             },
-            Word::Fraction(digits) => match value::double(digits) {
+            Token::Float(digits) => match value::parse_double(digits) {
                 Ok(number) if number > 0.0 && number.is_finite() => Value::Double(number),
                 Ok(number) if number.is_finite() => return error("a fraction that is 0 or too close to it: write 0"),
                 _ => return error("a number that is too large"),

@@ -96,7 +96,7 @@ impl Filter {
     /// # Errors
     /// [`Incomparable`] when a property is not what it is compared with.
     pub fn evaluate(&self, properties: &str) -> Result<Option<bool>, Incomparable> {
-        self.condition.holds(&self.prepare(properties).values)
+        self.condition.evaluate(&self.prepare(properties).values)
     }
 
     /// Whether a message with these properties is wanted for certain.
@@ -138,7 +138,7 @@ impl Evaluation<'_> {
     /// Whether the message is wanted for certain.
     #[must_use]
     pub fn matches(&self) -> bool {
-        self.condition.holds(&self.values) == Ok(Some(true))
+        self.condition.evaluate(&self.values) == Ok(Some(true))
     }
 }
 

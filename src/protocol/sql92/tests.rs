@@ -44,14 +44,14 @@ fn conditions_are_true_false_or_unknown() {
 }
 
 #[test]
-fn a_property_that_is_no_such_number_leaves_the_message_out() {
+fn a_type_mismatch_filters_the_message_out() {
     check_all(Err(Incomparable), &["t > 1", "x = 1", "t > a", "TRUE = b", "t > 1 OR a = 5"]);
     check_all(Ok(Some(true)), &["a = 5 OR t > 1", "x > a OR x < a"]);
     assert!(!Filter::parse("t > 1 OR a = 5").unwrap().matches(PROPERTIES));
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_place() {
+fn syntax_errors_report_their_position() {
     let check = |expression: &str, expected: &str| {
         let error = Filter::parse(expression).expect_err(expression);
         assert_eq!(error.to_string(), expected, "{expression}");
@@ -69,7 +69,7 @@ fn what_is_wrong_is_named_with_its_place() {
         "nothing is equal to NULL: write IS NULL or IS NOT NULL, at character 3 of the expression: = NULL",
     );
     check("5", "a value where a condition is expected, at character 1 of the expression: 5");
-    for wrong in [
+    for invalid in [
         "a BETWEEN 2 AND 1",
         "a IN (1)",
         "(a = 1) IN ('x')",
@@ -86,12 +86,12 @@ fn what_is_wrong_is_named_with_its_place() {
         "a = 1 AND 'x'",
         "NOT 5",
     ] {
-        assert!(Filter::parse(wrong).is_err(), "{wrong}");
+        assert!(Filter::parse(invalid).is_err(), "{invalid}");
     }
 }
 
 #[test]
-fn what_follows_a_whole_expression_is_ignored_and_told() {
+fn trailing_input_is_ignored_and_reported() {
     let ignored = |expression: &str| Filter::parse(expression).unwrap().ignored_from();
     assert_eq!(ignored("a = 1 "), None);
     assert_eq!(ignored("a LIKE 'x'"), Some(2));
@@ -131,7 +131,7 @@ fn an_integer_literal_does_not_match_a_property_with_a_fraction() {
 }
 
 #[test]
-fn the_last_of_two_properties_with_one_name_counts() {
+fn the_last_duplicate_property_wins() {
     assert!(Filter::parse("a = 2").unwrap().matches("a\u{1}1\u{2}a\u{1}2\u{2}"));
 }
 

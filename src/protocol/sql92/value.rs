@@ -52,8 +52,8 @@ pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering,
         (Value::Text(text), Value::Boolean(right)) => text.eq_ignore_ascii_case("true").cmp(&right),
         // Java's own mistake: `TRUE = a` fails where `a = TRUE` works.
         (Value::Boolean(_), Value::Text(_)) => return Err(Incomparable),
-        (Value::Text(text), number) => compare(read_as(number, text)?, number)?,
-        (number, Value::Text(text)) => compare(number, read_as(number, text)?)?,
+        (Value::Text(text), number) => compare(parse_as_type_of(number, text)?, number)?,
+        (number, Value::Text(text)) => compare(number, parse_as_type_of(number, text)?)?,
         (Value::Boolean(left), Value::Boolean(right)) => left.cmp(&right),
         (Value::Boolean(_), _) | (_, Value::Boolean(_)) => Ordering::Less,
         (Value::Double(left), right) => left.total_cmp(&as_double(right)),
@@ -63,19 +63,19 @@ pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering,
 }
 
 /// The order of two values by `<` and its like, for which texts must be numbers.
-pub(super) fn compare_amounts(left: Value<&str>, right: Value<&str>) -> Result<Ordering, Incomparable> {
+pub(super) fn compare_numeric(left: Value<&str>, right: Value<&str>) -> Result<Ordering, Incomparable> {
     match (left, right) {
-        (Value::Text(left), Value::Text(right)) => Ok(double(left)?.total_cmp(&double(right)?)),
+        (Value::Text(left), Value::Text(right)) => Ok(parse_double(left)?.total_cmp(&parse_double(right)?)),
         _ => compare(left, right),
     }
 }
 
 /// A text as a number of the same type as another one.
-fn read_as<'t>(number: Value<&str>, text: &str) -> Result<Value<&'t str>, Incomparable> {
+fn parse_as_type_of<'t>(number: Value<&str>, text: &str) -> Result<Value<&'t str>, Incomparable> {
     match number {
         Value::Int(_) => text.parse().map(Value::Int).map_err(|_| Incomparable),
         Value::Long(_) => text.parse().map(Value::Long).map_err(|_| Incomparable),
-        _ => double(text).map(Value::Double),
+        _ => parse_double(text).map(Value::Double),
     }
 }
 
@@ -90,12 +90,12 @@ fn as_long(number: Value<&str>) -> i64 {
 fn as_double(number: Value<&str>) -> f64 {
     match number {
         Value::Double(number) => number,
-        whole => as_long(whole) as f64,
+        integer => as_long(integer) as f64,
     }
 }
 
 /// `Double.valueOf`: blanks around it and a type behind it do not count.
-pub(super) fn double(text: &str) -> Result<f64, Incomparable> {
+pub(super) fn parse_double(text: &str) -> Result<f64, Incomparable> {
     let text = text.trim_matches(|character| character <= ' ');
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     match unsigned {

@@ -7,7 +7,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 
 /// Bytes before each message.
-const HEAD: usize = 5;
+const PREFIX_BYTES: usize = 5;
 
 /// Why bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,27 +22,27 @@ pub enum FrameError {
 
 /// Cuts the bytes of a stream into messages.
 #[derive(Default)]
-pub struct Frames {
+pub struct FrameDecoder {
     /// The last piece, as long as it was not necessary to copy it.
-    whole: Bytes,
-    gathered: BytesMut,
+    chunk: Bytes,
+    buffer: BytesMut,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Adds the next bytes.
-    pub fn push(&mut self, piece: Bytes) {
+    pub fn push(&mut self, chunk: Bytes) {
         if self.is_empty() {
-            self.whole = piece;
+            self.chunk = chunk;
         } else {
-            self.gathered.extend_from_slice(&std::mem::take(&mut self.whole));
-            self.gathered.extend_from_slice(&piece);
+            self.buffer.extend_from_slice(&std::mem::take(&mut self.chunk));
+            self.buffer.extend_from_slice(&chunk);
         }
     }
 
     /// Whether no message has begun.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.whole.is_empty() && self.gathered.is_empty()
+        self.chunk.is_empty() && self.buffer.is_empty()
     }
 
     /// The next message, if all of it is there.
@@ -50,8 +50,8 @@ impl Frames {
     /// # Errors
     /// As soon as its head shows that it is compressed or longer than `limit`.
     pub fn pop(&mut self, limit: usize) -> Result<Option<Bytes>, FrameError> {
-        let mut bytes: &[u8] = if self.gathered.is_empty() { &self.whole } else { &self.gathered };
-        if bytes.len() < HEAD {
+        let mut bytes: &[u8] = if self.buffer.is_empty() { &self.chunk } else { &self.buffer };
+        if bytes.len() < PREFIX_BYTES {
             return Ok(None);
         }
         match (bytes.get_u8(), bytes.get_u32() as usize) {
@@ -59,39 +59,39 @@ impl Frames {
             (0, length) if length > limit => Err(FrameError::TooLong(length, limit)),
             (0, length) if length > bytes.len() => Ok(None),
             (0, length) => {
-                if !self.gathered.is_empty() {
-                    self.whole = std::mem::take(&mut self.gathered).freeze();
+                if !self.buffer.is_empty() {
+                    self.chunk = std::mem::take(&mut self.buffer).freeze();
                 }
-                Ok(Some(self.whole.split_to(HEAD + length).split_off(HEAD)))
+                Ok(Some(self.chunk.split_to(PREFIX_BYTES + length).split_off(PREFIX_BYTES)))
             }
         }
     }
 }
 
 /// A message with its head.
-pub fn framed(message: &impl Message) -> Vec<u8> {
+pub fn encode_frame(message: &impl Message) -> Vec<u8> {
     let mut out = Vec::new();
-    append(message, &mut out);
+    append_frame(message, &mut out);
     out
 }
 
 /// The same behind what `out` has.
-pub fn append(message: &impl Message, out: &mut Vec<u8>) {
+pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
-    out.reserve(HEAD + length);
+    out.reserve(PREFIX_BYTES + length);
     out.push(0);
     out.extend_from_slice(&(length as u32).to_be_bytes());
     message.encode_raw(out);
 }
 
 /// The contents of the fields `number` of an encoded message that are texts, bytes or messages, as far as it can be read.
-pub fn fields(mut message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+pub fn fields(mut message: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         loop {
-            let (found, kind) = decode_key(&mut message).ok()?;
+            let (tag, kind) = decode_key(&mut message).ok()?;
             let mut field = message;
-            skip_field(kind, found, &mut message, DecodeContext::default()).ok()?;
-            if (found, kind) == (number, WireType::LengthDelimited) {
+            skip_field(kind, tag, &mut message, DecodeContext::default()).ok()?;
+            if (tag, kind) == (field_number, WireType::LengthDelimited) {
                 let length = prost::decode_length_delimiter(&mut field).ok()?;
                 return field.get(..length);
             }
@@ -101,7 +101,7 @@ pub fn fields(mut message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
 
 /// The value of the header `grpc-timeout`.
 #[must_use]
-pub fn timeout(text: &str) -> Option<Duration> {
+pub fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
         "H" => Duration::from_secs(3_600),

@@ -11,11 +11,11 @@ use h2::server::SendResponse;
 use http::Request;
 use prost::Message;
 
-use super::call::{REQUEST_MAX, SMALL};
-use super::frames::{fields, framed};
-use super::head::Head;
+use super::call::{REQUEST_BYTES_MAX, SMALL_MESSAGE_BYTES};
+use super::frames::{fields, encode_frame};
+use super::head::CallMetadata;
 use super::port::Peer;
-use super::{Call, Failure, Responses, health, reflection};
+use super::{Call, GrpcFailure, Responses, health, reflection};
 use crate::proxy::Error;
 use crate::proxy::api::{self, Code};
 use crate::proxy::service::{self, BATCH_MAX};
@@ -28,7 +28,7 @@ pub(super) const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
 const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 
 /// Serves a call, and says with which code.
-type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, Failure>> + Send + 'c>>;
+type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, GrpcFailure>> + Send + 'c>>;
 
 /// A method with one request and one response, which carries an error as its status; without one it says OK.
 macro_rules! unary {
@@ -52,16 +52,16 @@ macro_rules! unary {
     };
 }
 
-async fn respond(responses: &mut Responses, answer: Result<(Code, Vec<u8>), Error>) -> Result<Code, Failure> {
+async fn respond(responses: &mut Responses, result: Result<(Code, Vec<u8>), Error>) -> Result<Code, GrpcFailure> {
     // Every response has its status in the same field.
-    let refusal = |error: Error| (error.code(), framed(&api::HeartbeatResponse { status: Some(error.status()) }));
-    let (code, frame) = answer.unwrap_or_else(refusal);
-    responses.hold_and_write(frame).await.map(|()| code)
+    let error_response = |error: Error| (error.code(), encode_frame(&api::HeartbeatResponse { status: Some(error.status()) }));
+    let (code, frame) = result.unwrap_or_else(error_response);
+    responses.charge_and_write(frame).await.map(|()| code)
 }
 
 #[rustfmt::skip]
 const METHODS: &[(&str, &str, Handler)] = &[
-    (MESSAGING, "SendMessage", unary!(service::send, |call| read_send(call))),
+    (MESSAGING, "SendMessage", unary!(service::send, |call| read_send_request(call))),
     (MESSAGING, "AckMessage", unary!(service::acknowledge)),
     (MESSAGING, "ReceiveMessage", |call| Box::pin(service::receive(call))),
     (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible)),
@@ -73,7 +73,7 @@ const METHODS: &[(&str, &str, Handler)] = &[
     (MESSAGING, "Heartbeat", unary!(service::heartbeat)),
     (MESSAGING, "Telemetry", |call| Box::pin(service::telemetry(call))),
     (MESSAGING, "NotifyClientTermination", unary!(service::terminate)),
-    (MESSAGING, "SyncLiteSubscription", unary!(service::sync_lite)),
+    (MESSAGING, "SyncLiteSubscription", unary!(service::sync_lite_subscription)),
     (HEALTH, "Check", |call| Box::pin(health::check(call))),
     (HEALTH, "Watch", |call| Box::pin(health::watch(call))),
     (REFLECTION, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
@@ -83,17 +83,17 @@ const METHODS: &[(&str, &str, Handler)] = &[
 /// Serves a call to its end. A panic ends no other.
 pub(super) fn serve(
     peer: &Arc<Peer>,
-    head: Head,
+    metadata: CallMetadata,
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
 ) -> impl Future<Output = ()> + use<> {
     let path = request.uri().path();
-    let named = path.trim_start_matches('/').split_once('/');
-    let found = METHODS.iter().find(|(service, method, _)| named == Some((service, method)));
-    let found = found.ok_or_else(|| Failure::Unimplemented(format!("{path} is not served")));
-    let mut call = Call::new(peer, head, request, respond);
+    let requested = path.trim_start_matches('/').split_once('/');
+    let found = METHODS.iter().find(|(service, method, _)| requested == Some((service, method)));
+    let found = found.ok_or_else(|| GrpcFailure::Unimplemented(format!("{path} is not served")));
+    let mut call = Call::new(peer, metadata, request, respond);
     async move {
-        let panicked = |_| Err(Failure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
+        let panicked = |_| Err(GrpcFailure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
         let (method, outcome) = match found {
             Ok((_, method, serve)) => {
                 (*method, AssertUnwindSafe(serve(&mut call)).catch_unwind().await.unwrap_or_else(panicked))
@@ -102,27 +102,27 @@ pub(super) fn serve(
         };
         let code = outcome.as_ref().map_or_else(|failure| failure.status().1, Code::as_str_name);
         let shared = call.caller.shared();
-        shared.metrics.record(method, code, shared.steady().saturating_sub(call.caller.began));
+        shared.metrics.record(method, code, shared.monotonic_now().saturating_sub(call.caller.started_at));
         call.responses.end(outcome.as_ref().err());
     }
 }
 
 /// A send may be long for the sake of its bodies only: all else takes many times its bytes once it is decoded.
-async fn read_send(call: &mut Call) -> Result<api::SendMessageRequest, Failure> {
+async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;
-    let request = call.requests.only_frame(call.caller.shared().options.send_bytes).await?;
-    if request.len() > SMALL {
+    let request = call.requests.single_frame(call.caller.shared().options.send_bytes).await?;
+    if request.len() > SMALL_MESSAGE_BYTES {
         let messages = || fields(&request, MESSAGES_FIELD);
         let bodies = messages().filter_map(|message| fields(message, BODY_FIELD).next()).map(<[u8]>::len);
-        if messages().nth(BATCH_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_MAX {
+        if messages().nth(BATCH_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX {
             let reason =
-                format!("a send has at most {BATCH_MAX} messages, and {REQUEST_MAX} bytes besides their bodies");
-            return Err(Failure::ResourceExhausted(reason));
+                format!("a send has at most {BATCH_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies");
+            return Err(GrpcFailure::ResourceExhausted(reason));
         }
     }
     // Left to itself the list would begin with room for four, which takes `malloc` much longer.
     let mut send = api::SendMessageRequest { messages: Vec::with_capacity(1) };
-    send.merge(request).map_err(|error| Failure::InvalidArgument(error.to_string()))?;
+    send.merge(request).map_err(|error| GrpcFailure::InvalidArgument(error.to_string()))?;
     Ok(send)
 }

@@ -22,5 +22,5 @@ mod sieve;
 mod wakes;
 mod wire;
 
-pub(super) use call::{Call, Caller, Failure, Responses};
-pub(super) use port::{accept, take_over};
+pub(super) use call::{Call, Caller, GrpcFailure, Responses};
+pub(super) use port::{accept, spawn_connection};

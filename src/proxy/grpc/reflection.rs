@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::frames::fields;
 use super::methods::{HEALTH, MESSAGING, REFLECTION};
-use super::{Call, Failure};
+use super::{Call, GrpcFailure};
 use crate::proxy::api::reflection::server_reflection_request::MessageRequest as Question;
 use crate::proxy::api::reflection::server_reflection_response::MessageResponse as Answer;
 use crate::proxy::api::reflection::{
@@ -24,14 +24,14 @@ const DEFINITIONS: [u32; 3] = [4, 5, 6];
 /// gRPC's status.
 const NOT_FOUND: i32 = 5;
 
-pub(super) async fn serve(call: &mut Call) -> Result<Code, Failure> {
+pub(super) async fn serve(call: &mut Call) -> Result<Code, GrpcFailure> {
     call.responses.open()?;
     while let Some(request) = call.requests.next::<ServerReflectionRequest>().await? {
         let unknown =
             || Answer::ErrorResponse(ErrorResponse { error_code: NOT_FOUND, error_message: "not found".to_owned() });
         let response = ServerReflectionResponse {
             valid_host: request.host.clone(),
-            message_response: Some(request.message_request.as_ref().and_then(answer).unwrap_or_else(unknown)),
+            message_response: Some(request.message_request.as_ref().and_then(response_for).unwrap_or_else(unknown)),
             original_request: Some(request),
         };
         call.responses.send(&response).await?;
@@ -39,18 +39,18 @@ pub(super) async fn serve(call: &mut Call) -> Result<Code, Failure> {
     Ok(Code::Ok)
 }
 
-fn answer(question: &Question) -> Option<Answer> {
-    match question {
+fn response_for(request: &Question) -> Option<Answer> {
+    match request {
         Question::ListServices(_) => {
             let service = [MESSAGING, HEALTH, REFLECTION].map(|name| ServiceResponse { name: name.to_owned() }).into();
             Some(Answer::ListServicesResponse(ListServiceResponse { service }))
         }
         Question::FileByFilename(name) => file_named(name.as_bytes()).map(with_imports),
-        Question::FileContainingSymbol(symbol) => file_with(symbol).map(with_imports),
+        Question::FileContainingSymbol(symbol) => file_defining(symbol).map(with_imports),
         Question::FileContainingExtension(_) => None,
         Question::AllExtensionNumbersOfType(name) => {
-            let none = ExtensionNumberResponse { base_type_name: name.clone(), extension_number: Vec::new() };
-            file_with(name).map(|_| Answer::AllExtensionNumbersResponse(none))
+            let no_extensions = ExtensionNumberResponse { base_type_name: name.clone(), extension_number: Vec::new() };
+            file_defining(name).map(|_| Answer::AllExtensionNumbersResponse(no_extensions))
         }
     }
 }
@@ -60,11 +60,11 @@ fn file_named(name: &[u8]) -> Option<&'static [u8]> {
 }
 
 /// The file that defines the symbol, or what it is a part of.
-fn file_with(symbol: &str) -> Option<&'static [u8]> {
+fn file_defining(symbol: &str) -> Option<&'static [u8]> {
     fields(DESCRIPTORS, FILE).find(|file| {
-        let within =
+        let relative_name =
             fields(file, PACKAGE).find_map(|package| symbol.as_bytes().strip_prefix(package)?.strip_prefix(b"."));
-        let outermost = within.and_then(|within| within.split(|byte| *byte == b'.').next());
+        let outermost = relative_name.and_then(|relative_name| relative_name.split(|byte| *byte == b'.').next());
         let definitions = DEFINITIONS.into_iter().flat_map(|kind| fields(file, kind));
         definitions.flat_map(|definition| fields(definition, NAME)).any(|name| Some(name) == outermost)
     })

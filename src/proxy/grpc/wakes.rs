@@ -17,12 +17,12 @@ const RUNNING: u8 = 1;
 const WOKEN: u8 = 2;
 
 #[derive(Default)]
-struct Wakes {
+struct CoalescingWaker {
     state: AtomicU8,
     task: AtomicWaker,
 }
 
-impl Wake for Wakes {
+impl Wake for CoalescingWaker {
     fn wake(self: Arc<Self>) {
         if self.state.swap(WOKEN, SeqCst) == WAITING {
             self.task.wake();
@@ -31,19 +31,19 @@ impl Wake for Wakes {
 }
 
 /// Polls `future` again at once when it was woken while it ran.
-pub(super) fn coalesced<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
-    let wakes = Arc::new(Wakes::default());
-    let waker = Waker::from(Arc::clone(&wakes));
+pub(super) fn coalesce_wakes<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    let coalescer = Arc::new(CoalescingWaker::default());
+    let waker = Waker::from(Arc::clone(&coalescer));
     poll_fn(move |context| {
-        wakes.task.register(context.waker());
+        coalescer.task.register(context.waker());
         for _ in 0..POLLS_MAX {
-            wakes.state.swap(RUNNING, SeqCst);
+            coalescer.state.swap(RUNNING, SeqCst);
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
-            if polled.is_ready() || wakes.state.compare_exchange(RUNNING, WAITING, SeqCst, SeqCst).is_ok() {
+            if polled.is_ready() || coalescer.state.compare_exchange(RUNNING, WAITING, SeqCst, SeqCst).is_ok() {
                 return polled;
             }
         }
-        wakes.task.wake();
+        coalescer.task.wake();
         Poll::Pending
     })
 }

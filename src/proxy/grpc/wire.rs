@@ -14,29 +14,29 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::authority::Mask;
-use super::head::{Head, Heads};
+use super::authority::AuthorityMask;
+use super::head::{CallMetadata, PendingMetadata};
 use crate::env::Stream;
 use crate::proxy::locked;
 
 /// Bytes of one read, and from which on what is to be written does not wait for more.
-const BURST_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 thread_local! {
     /// One for all connections of a thread, so that an idle one keeps nothing.
-    static BURST: RefCell<Vec<u8>> = RefCell::new(vec![0; BURST_BYTES]);
+    static BURST: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
     /// The same for writing: it is lent to a connection until that has sent.
     static SPARE: Cell<BytesMut> = Cell::default();
 }
 
 /// `h2` has one handle and the connection's task the other.
 #[derive(Clone)]
-pub(super) struct Wire(Arc<Mutex<Ends>>);
+pub(super) struct BufferedSocket(Arc<Mutex<SocketState>>);
 
-struct Ends {
+struct SocketState {
     stream: Stream,
-    mask: Mask,
-    heads: Heads,
+    mask: AuthorityMask,
+    pending_metadata: PendingMetadata,
     /// What `h2` had no room for.
     unread: Bytes,
     unwritten: BytesMut,
@@ -46,15 +46,15 @@ struct Ends {
     is_stalled: bool,
 }
 
-impl Wire {
-    pub(super) fn new(stream: Stream) -> Wire {
-        let (mask, heads, unread, unwritten, is_corked, is_stalled) = Default::default();
-        Wire(Arc::new(Mutex::new(Ends { stream, mask, heads, unread, unwritten, is_corked, is_stalled })))
+impl BufferedSocket {
+    pub(super) fn new(stream: Stream) -> BufferedSocket {
+        let (mask, pending_metadata, unread, unwritten, is_corked, is_stalled) = Default::default();
+        BufferedSocket(Arc::new(Mutex::new(SocketState { stream, mask, pending_metadata, unread, unwritten, is_corked, is_stalled })))
     }
 
     /// The headers of a new stream that `h2` has not seen.
-    pub(super) fn head_of(&self, stream: h2::StreamId) -> Head {
-        locked(&self.0).heads.take(stream.as_u32())
+    pub(super) fn take_metadata(&self, stream: h2::StreamId) -> CallMetadata {
+        locked(&self.0).pending_metadata.take(stream.as_u32())
     }
 
     /// Runs `future`, and sends what each poll of it has written in one piece.
@@ -62,18 +62,18 @@ impl Wire {
         poll_fn(move |context| {
             locked(&self.0).is_corked = true;
             let polled = Pin::new(&mut future).poll(context);
-            let mut ends = locked(&self.0);
-            ends.is_corked = false;
+            let mut state = locked(&self.0);
+            state.is_corked = false;
             // One that has stalled is left to `h2`, which may wait for it and flushes whenever the socket wakes the task.
-            if !ends.is_stalled {
-                let _rest_stalls = ends.poll_send(context)?;
+            if !state.is_stalled {
+                let _may_be_pending = state.poll_send(context)?;
             }
             polled.map(Ok)
         })
     }
 }
 
-impl Ends {
+impl SocketState {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_stalled |= !self.unwritten.is_empty();
         while !self.unwritten.is_empty() {
@@ -92,37 +92,37 @@ impl Ends {
     }
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for BufferedSocket {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let ends = &mut *locked(&self.0);
-        if !ends.unread.is_empty() {
-            let given = ends.unread.len().min(buffer.remaining());
-            buffer.put_slice(&ends.unread.split_to(given));
+        let state = &mut *locked(&self.0);
+        if !state.unread.is_empty() {
+            let delivered = state.unread.len().min(buffer.remaining());
+            buffer.put_slice(&state.unread.split_to(delivered));
             return Poll::Ready(Ok(()));
         }
-        BURST.with_borrow_mut(|burst| {
-            let mut read = ReadBuf::new(burst);
-            ready!(Pin::new(&mut ends.stream).poll_read(context, &mut read))?;
-            let kept = ends.mask.sift(read.filled_mut(), &mut ends.heads);
-            let (given, left) = burst[..kept].split_at(kept.min(buffer.remaining()));
-            buffer.put_slice(given);
-            ends.unread = Bytes::copy_from_slice(left);
+        BURST.with_borrow_mut(|read_buffer| {
+            let mut read = ReadBuf::new(read_buffer);
+            ready!(Pin::new(&mut state.stream).poll_read(context, &mut read))?;
+            let kept = state.mask.filter_headers(read.filled_mut(), &mut state.pending_metadata);
+            let (delivered, remainder) = read_buffer[..kept].split_at(kept.min(buffer.remaining()));
+            buffer.put_slice(delivered);
+            state.unread = Bytes::copy_from_slice(remainder);
             Poll::Ready(Ok(()))
         })
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for BufferedSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut ends = locked(&self.0);
-        if ends.is_stalled || ends.unwritten.len() >= BURST_BYTES {
-            ready!(ends.poll_send(context))?;
+        let mut state = locked(&self.0);
+        if state.is_stalled || state.unwritten.len() >= BUFFER_BYTES {
+            ready!(state.poll_send(context))?;
         }
-        let taken = bytes.len().min(BURST_BYTES);
-        if ends.unwritten.capacity() == 0 {
-            ends.unwritten = SPARE.take();
+        let taken = bytes.len().min(BUFFER_BYTES);
+        if state.unwritten.capacity() == 0 {
+            state.unwritten = SPARE.take();
         }
-        ends.unwritten.extend_from_slice(&bytes[..taken]);
+        state.unwritten.extend_from_slice(&bytes[..taken]);
         Poll::Ready(Ok(taken))
     }
 
@@ -132,13 +132,13 @@ impl AsyncWrite for Wire {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut ends = locked(&self.0);
-        if ends.is_corked && !ends.is_stalled { Poll::Ready(Ok(())) } else { ends.poll_send(context) }
+        let mut state = locked(&self.0);
+        if state.is_corked && !state.is_stalled { Poll::Ready(Ok(())) } else { state.poll_send(context) }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut ends = locked(&self.0);
-        ready!(ends.poll_send(context))?;
-        Pin::new(&mut ends.stream).poll_shutdown(context)
+        let mut state = locked(&self.0);
+        ready!(state.poll_send(context))?;
+        Pin::new(&mut state.stream).poll_shutdown(context)
     }
 }

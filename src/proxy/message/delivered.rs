@@ -5,7 +5,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use super::{Typing, is_reserved};
+use super::{TypeDetector, is_reserved};
 use crate::protocol::codes::language;
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, key};
@@ -14,11 +14,11 @@ use crate::protocol::sys_flag;
 use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties};
 
 /// A body that is longer than this when inflated is handed on as it is stored.
-const INFLATED_MAX: u64 = 16 << 20;
+const INFLATED_BYTES_MAX: u64 = 16 << 20;
 
 /// The message of `record`, which lies in `answer`, without a receipt, for a client in that language.
-pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic: Resource, language: u8) -> Message {
-    let (body, encoding) = body_of(record, answer);
+pub(in crate::proxy) fn to_grpc_message(record: &RecordView<'_>, response_body: &Bytes, topic: Resource, language: u8) -> Message {
+    let (body, encoding) = decode_body(record, response_body);
     let mut system = SystemProperties {
         body_digest: Some(digest(&body, language)),
         body_encoding: encoding.into(),
@@ -31,15 +31,15 @@ pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic
         ..SystemProperties::default()
     };
     let mut user_properties = BTreeMap::new();
-    let mut typing = Typing::default();
+    let mut type_detector = TypeDetector::default();
     for (name, value) in properties::iter(&record.properties_text()) {
-        typing.see(name, value);
-        take_property(&mut system, name, value);
+        type_detector.observe(name, value);
+        apply_system_property(&mut system, name, value);
         if !is_reserved(name) {
             user_properties.insert(name.to_owned(), value.to_owned());
         }
     }
-    system.message_type = typing.kind().into();
+    system.message_type = type_detector.message_type().into();
     if system.message_id.is_empty() {
         system.message_id = record.message_id();
     }
@@ -50,7 +50,7 @@ pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic
 }
 
 /// The id that the producer gave a message, or else its place.
-pub(in crate::proxy) fn id_of(record: &RecordView<'_>) -> String {
+pub(in crate::proxy) fn message_id(record: &RecordView<'_>) -> String {
     record.property(key::UNIQ_KEY).map_or_else(|| record.message_id(), str::to_owned)
 }
 
@@ -63,7 +63,7 @@ fn digest(body: &[u8], language: u8) -> Digest {
     Digest { r#type: kind.into(), checksum }
 }
 
-fn take_property(system: &mut SystemProperties, name: &str, value: &str) {
+fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str) {
     let text = || value.to_owned();
     match name {
         key::UNIQ_KEY => system.message_id = text(),
@@ -84,15 +84,15 @@ fn take_property(system: &mut SystemProperties, name: &str, value: &str) {
 }
 
 /// Remoting producers deflate long bodies with zlib, which gRPC has no word for and not all of its clients recognize.
-fn body_of(record: &RecordView<'_>, answer: &Bytes) -> (Bytes, Encoding) {
+fn decode_body(record: &RecordView<'_>, response_body: &Bytes) -> (Bytes, Encoding) {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
-        return (answer.slice_ref(record.body), Encoding::Identity);
+        return (response_body.slice_ref(record.body), Encoding::Identity);
     }
     let mut inflated = Vec::new();
-    let mut zlib = flate2::bufread::ZlibDecoder::new(record.body).take(INFLATED_MAX);
+    let mut zlib = flate2::bufread::ZlibDecoder::new(record.body).take(INFLATED_BYTES_MAX);
     match zlib.read_to_end(&mut inflated) {
         Ok(_) if zlib.limit() > 0 => (inflated.into(), Encoding::Identity),
-        _ => (answer.slice_ref(record.body), Encoding::Gzip),
+        _ => (response_body.slice_ref(record.body), Encoding::Gzip),
     }
 }
 
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crc_is_written_as_javas_client_compares_it() {
+    fn crc_digest_has_the_format_of_the_java_client() {
         let crc = |checksum: &str| Digest { r#type: DigestType::Crc32.into(), checksum: checksum.to_owned() };
         assert_eq!(digest(b"a", language::JAVA), crc("E8B7BE43"));
         assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "without zeros in front");

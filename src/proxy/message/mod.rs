@@ -9,8 +9,8 @@
 mod delivered;
 mod sent;
 
-pub(super) use delivered::{delivered, id_of};
-pub(super) use sent::{Sent, check_lite_topic};
+pub(super) use delivered::{to_grpc_message, message_id};
+pub(super) use sent::{ValidatedMessage, check_lite_topic};
 
 use super::api::MessageType;
 use crate::protocol::properties::key;
@@ -36,16 +36,16 @@ fn is_reserved(name: &str) -> bool {
 
 /// The type that properties give a message; of several the first in Java's order.
 #[derive(Default)]
-struct Typing(Option<(u8, MessageType)>);
+struct TypeDetector(Option<(u8, MessageType)>);
 
-impl Typing {
-    fn see(&mut self, name: &str, value: &str) {
+impl TypeDetector {
+    fn observe(&mut self, name: &str, value: &str) {
         if let Some(ranked) = ranked_type(name, value).filter(|_| !value.is_empty()) {
-            self.0 = Some(self.0.map_or(ranked, |known| known.min(ranked)));
+            self.0 = Some(self.0.map_or(ranked, |current| current.min(ranked)));
         }
     }
 
-    fn kind(&self) -> MessageType {
+    fn message_type(&self) -> MessageType {
         self.0.map_or(MessageType::Normal, |(_, kind)| kind)
     }
 }

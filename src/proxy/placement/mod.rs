@@ -18,15 +18,15 @@ use hashbrown::HashSet;
 use tokio::time::timeout;
 
 use super::api::Code;
-use super::brokers::{SHORT_PATIENCE, command, success};
+use super::brokers::{SHORT_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
-use super::routes::{AGE, Master, Route};
+use super::routes::{CACHE_MAX_AGE, Master, Route};
 use super::{Error, Shared, catalogue, locked};
 use crate::env::TaskKind;
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUTS};
 use crate::protocol::ids::{QueueId, millis};
-use layout::Layout;
+use layout::QueueLayout;
 
 /// How long a send waits for the stored layout when the Proxy has one to go on with.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,15 +36,15 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A refused send renews a route of this age, so that sends go on soon after their broker is back.
-const ROUTE_AGE_WHILE_AWAY: Duration = Duration::from_millis(200);
+const ROUTE_MAX_AGE_WHILE_ABSENT: Duration = Duration::from_millis(200);
 
 /// Topics that are watched while one of their brokers is away. Further ones are updated by their sends only.
-const WATCHED_MAX: usize = 20_000;
+const WATCHED_TOPICS_MAX: usize = 20_000;
 
 /// The layouts of the topics that this Proxy has sent to by key.
 #[derive(Default)]
 pub(super) struct Placements {
-    layouts: Cache<Arc<Layout>>,
+    layouts: Cache<Arc<QueueLayout>>,
     watched: Mutex<HashSet<String>>,
 }
 
@@ -58,15 +58,15 @@ pub(super) async fn queue_of<'r>(
     if route.writable().next().is_none() {
         return Ok(None);
     }
-    let mut layout = layout_within(shared, topic, route, AGE, &[]).await?;
-    if !layout.matches(writable(route)) {
-        layout = layout_within(shared, topic, route, Duration::ZERO, &[]).await?;
+    let mut layout = cached_layout(shared, topic, route, CACHE_MAX_AGE, &[]).await?;
+    if !layout.matches(writable_brokers(route)) {
+        layout = cached_layout(shared, topic, route, Duration::ZERO, &[]).await?;
     }
     let Some((broker, queue)) = layout.queue_of(key) else { return Ok(None) };
-    if let Some(share) = route.writable().find(|share| &*share.master.name == broker) {
-        return Ok(Some((&share.master, queue)));
+    if let Some(broker_queues) = route.writable().find(|broker_queues| &*broker_queues.master.name == broker) {
+        return Ok(Some((&broker_queues.master, queue)));
     }
-    let _for_the_next_attempt = shared.routes.topic_within(topic, ROUTE_AGE_WHILE_AWAY).await;
+    let _for_the_next_attempt = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
         "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would break \
          its order: try again later; it moves after topics.broker_absence_timeout"
@@ -77,7 +77,7 @@ pub(super) async fn queue_of<'r>(
 /// Updates the layouts in which a broker is away, until the Proxy stops. If only sends did, a broker could return
 /// unnoticed, and its next absence would count from the beginning of this one.
 pub(super) async fn watch(shared: Arc<Shared>) {
-    let pause = (shared.options.broker_absence / 4).clamp(Duration::from_millis(250), AGE);
+    let pause = (shared.options.broker_absence / 4).clamp(Duration::from_millis(250), CACHE_MAX_AGE);
     while timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
         tokio::select! {
             () = shared.env.tasks.cancelled() => return,
@@ -95,24 +95,24 @@ async fn update_watched(shared: &Arc<Shared>) {
     for topic in topics {
         match shared.routes.topic(&topic).await {
             Ok(route) => {
-                let layout = shared.placements.layouts.known(&topic).unwrap_or_default();
-                let away: Vec<&str> = layout.away().collect();
-                let deleted = deleted_at(shared, &topic, &masters, &away).await;
-                let _retried_next_time = layout_within(shared, &topic, &route, Duration::ZERO, &deleted).await;
+                let layout = shared.placements.layouts.peek(&topic).unwrap_or_default();
+                let absent: Vec<&str> = layout.absent_brokers().collect();
+                let deleted = brokers_without_topic(shared, &topic, &masters, &absent).await;
+                let _retried_next_time = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
             }
-            Err(error) if error.is_absence() => _ = locked(&shared.placements.watched).remove(&topic),
+            Err(error) if error.is_not_found() => _ = locked(&shared.placements.watched).remove(&topic),
             Err(_) => return,
         }
     }
 }
 
 /// Those of the `missing` brokers that are running and no longer have the topic. They hold nothing to wait for.
-async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
+async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
     let mut deleted = Vec::new();
     for master in masters {
         if missing.contains(&&*master.name) {
-            let answer = shared.brokers.ask_within(master, catalogue::topic_question(topic), SHORT_PATIENCE).await;
-            if matches!(answer, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
+            let response = shared.brokers.request_with_timeout(master, catalogue::topic_config_request(topic), SHORT_TIMEOUT).await;
+            if matches!(response, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
                 deleted.push(master.name.to_string());
             }
         }
@@ -122,75 +122,75 @@ async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master], missing: &
 
 /// The same for the brokers that this Proxy is about to count as away. The layout may be that of a deleted topic of the
 /// same name: keys that were placed by it would move, and lose their order, when [`watch`] corrects it.
-async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &Layout) -> Vec<String> {
-    let known = shared.placements.layouts.known(topic);
-    let patience = if known.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_PATIENCE };
-    let known = known.unwrap_or_default();
-    let mut missing: Vec<&str> = stored.brokers.keys().chain(known.brokers.keys()).map(String::as_str).collect();
-    missing.retain(|name| known.away().chain(writable(route).map(|(name, _)| name)).all(|other| other != *name));
+async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
+    let cached = shared.placements.layouts.peek(topic);
+    let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
+    let cached = cached.unwrap_or_default();
+    let mut missing: Vec<&str> = stored.brokers.keys().chain(cached.brokers.keys()).map(String::as_str).collect();
+    missing.retain(|name| cached.absent_brokers().chain(writable_brokers(route).map(|(name, _)| name)).all(|other| other != *name));
     if missing.is_empty() {
         return Vec::new();
     }
     let check = async {
         let masters = shared.routes.masters(&shared.options.cluster).await.unwrap_or_default();
-        deleted_at(shared, topic, &masters, &missing).await
+        brokers_without_topic(shared, topic, &masters, &missing).await
     };
-    timeout(patience, check).await.unwrap_or_default()
+    timeout(max_wait, check).await.unwrap_or_default()
 }
 
-fn writable(route: &Route) -> impl Iterator<Item = (&str, u16)> {
-    route.writable().map(|share| (&*share.master.name, share.writable))
+fn writable_brokers(route: &Route) -> impl Iterator<Item = (&str, u16)> {
+    route.writable().map(|broker_queues| (&*broker_queues.master.name, broker_queues.writable))
 }
 
-async fn layout_within(
+async fn cached_layout(
     shared: &Arc<Shared>,
     topic: &str,
     route: &Route,
-    age: Duration,
+    max_age: Duration,
     deleted: &[String],
-) -> Result<Arc<Layout>, Error> {
-    let load = async || Ok(update(shared, topic, route, deleted).await);
-    shared.placements.layouts.get(topic, shared.steady(), age, || Box::pin(load())).await
+) -> Result<Arc<QueueLayout>, Error> {
+    let load = async || Ok(update_layout(shared, topic, route, deleted).await);
+    shared.placements.layouts.get(topic, shared.monotonic_now(), max_age, || Box::pin(load())).await
 }
 
 /// Applies the route to the newest layout there is, and stores the result if the NameServers have another.
-async fn update(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<Layout> {
+async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<QueueLayout> {
     let Placements { layouts, watched } = &shared.placements;
     let absence = millis(shared.options.broker_absence);
-    let stored = match layouts.known(topic) {
+    let stored = match layouts.peek(topic) {
         _ if absence == 0 => None,
-        Some(_) => timeout(REFRESH_TIMEOUT, fetch(shared, topic)).await.ok().flatten(),
-        None => fetch(shared, topic).await,
+        Some(_) => timeout(REFRESH_TIMEOUT, fetch_layout(shared, topic)).await.ok().flatten(),
+        None => fetch_layout(shared, topic).await,
     };
     let mut deleted = deleted.to_vec();
     if let Some(stored) = &stored {
         deleted.extend(newly_deleted(shared, topic, route, stored).await);
     }
-    let (known, now) = (layouts.known(topic).unwrap_or_default(), shared.wall());
-    let newest = stored.as_ref().filter(|stored| stored.version >= known.version).unwrap_or(&known);
-    let mut layout = newest.without(&deleted, now).updated(writable(route), now, absence);
+    let (cached, now) = (layouts.peek(topic).unwrap_or_default(), shared.wall_now());
+    let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
+    let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence);
     match &stored {
         // What was decided without the stored layout must not replace it later.
-        None => layout.version = known.version,
+        None => layout.version = cached.version,
         // A topic that has always had one broker needs no entry.
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
         Some(_) => {
-            let is_change = layout != *known;
-            shared.spawn(TaskKind::Proxy, store(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
+            let is_change = layout != *cached;
+            shared.spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
         }
     }
-    log_changes(topic, &known, &layout);
+    log_changes(topic, &cached, &layout);
     let mut watched = locked(watched);
-    if layout.away().next().is_none() {
+    if layout.absent_brokers().next().is_none() {
         watched.remove(topic);
-    } else if watched.len() < WATCHED_MAX {
+    } else if watched.len() < WATCHED_TOPICS_MAX {
         watched.insert(topic.to_owned());
     }
     Arc::new(layout)
 }
 
-fn log_changes(topic: &str, before: &Layout, after: &Layout) {
-    for broker in after.away().filter(|broker| before.away().all(|known| known != *broker)) {
+fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
+    for broker in after.absent_brokers().filter(|broker| before.absent_brokers().all(|cached| cached != *broker)) {
         tracing::warn!(
             topic,
             broker,
@@ -208,25 +208,25 @@ fn log_changes(topic: &str, before: &Layout, after: &Layout) {
 }
 
 /// The stored layout, which is empty if there is none or it is unreadable. None if no NameServer answers.
-async fn fetch(shared: &Shared, topic: &str) -> Option<Layout> {
+async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUTS, key: topic };
-    let answer = shared.routes.ask(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
-    if answer.code == response::QUERY_NOT_FOUND {
-        return Some(Layout::default());
+    let response = shared.routes.request_any(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
+    if response.code == response::QUERY_NOT_FOUND {
+        return Some(QueueLayout::default());
     }
-    let answer = success(answer).ok()?;
-    let text = KvResponse::decode(&answer.ext).ok()?.value.unwrap_or_default();
+    let response = ensure_success(response).ok()?;
+    let text = KvResponse::decode(&response.ext).ok()?.value.unwrap_or_default();
     Some(serde_json::from_str(text).unwrap_or_default())
 }
 
 /// A failure is logged only for a change, as every later update tries again.
-async fn store(shared: Arc<Shared>, topic: String, layout: Layout, is_change: bool) {
+async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, is_change: bool) {
     let value = serde_json::json!(layout).to_string();
     let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };
     let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
     let outcome = tokio::select! {
         () = shared.env.tasks.cancelled() => return,
-        outcome = shared.routes.tell_all(&request) => outcome,
+        outcome = shared.routes.request_all(&request) => outcome,
     };
     if let (Err(error), true) = (outcome, is_change) {
         tracing::warn!(

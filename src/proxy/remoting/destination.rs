@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::refusal;
+use super::error_response;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::{json, sys_flag};
 
 /// No answer is awaited for longer, whatever a poll asks for.
-const POLL_MAX: Duration = Duration::from_secs(300);
+const POLL_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Who answers a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,22 +36,22 @@ pub(super) enum Destination {
 /// The fields of all bodies that say where they belong.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Names {
+struct RoutingFields {
     broker_name: Option<String>,
     topic: Option<String>,
-    mq_set: Vec<Names>,
-    subscription_data: Option<Box<Names>>,
+    mq_set: Vec<RoutingFields>,
+    subscription_data: Option<Box<RoutingFields>>,
 }
 
 /// Finds the destination, or the answer that says why there is none.
-pub(super) fn of(command: &Command) -> Result<Destination, Box<Command>> {
+pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
     use request::*;
     let field = |name| command.ext.get(name).filter(|value| !value.is_empty()).map(str::to_owned);
     let named =
         |broker, topic| field(broker).map(Destination::Broker).or_else(|| field(topic).map(Destination::OnlyBrokerOf));
     let body = || {
-        json::from_java::<Names>(&command.body.to_bytes())
-            .map_err(|error| Box::new(refusal(response::SYSTEM_ERROR, error)))
+        json::from_java::<RoutingFields>(&command.body.to_bytes())
+            .map_err(|error| Box::new(error_response(response::SYSTEM_ERROR, error)))
     };
     let found = match command.code {
         GET_ROUTEINFO_BY_TOPIC => Some(Destination::Route),
@@ -70,23 +70,23 @@ pub(super) fn of(command: &Command) -> Result<Destination, Box<Command>> {
             body()?.mq_set.pop().and_then(|queue| queue.broker_name).map(Destination::Broker)
         }
         QUERY_ASSIGNMENT => body()?.topic.map(Destination::AnyBrokerOf),
-        CHECK_CLIENT_CONFIG => body()?.subscription_data.and_then(|names| names.topic).map(Destination::AnyBrokerOf),
+        CHECK_CLIENT_CONFIG => body()?.subscription_data.and_then(|fields| fields.topic).map(Destination::AnyBrokerOf),
         QUERY_MESSAGE => field("topic").map(Destination::EachBrokerOf),
         GET_CONSUMER_LIST_BY_GROUP | GET_CONSUMER_CONNECTION_LIST => {
             field("consumerGroup").map(Destination::BrokerOfGroup)
         }
         code => {
             let remark = format!("request type {code} not supported by a Proxy; give tools a NameServer's address");
-            return Err(Box::new(refusal(response::REQUEST_CODE_NOT_SUPPORTED, remark)));
+            return Err(Box::new(error_response(response::REQUEST_CODE_NOT_SUPPORTED, remark)));
         }
     };
-    found.ok_or_else(|| Box::new(unnamed()))
+    found.ok_or_else(|| Box::new(broker_not_named()))
 }
 
 /// The answer to a request that could be for several brokers.
-pub(super) fn unnamed() -> Command {
+pub(super) fn broker_not_named() -> Command {
     let remark = "the request does not name its broker (field bname); Java's client does from 4.9.5 and 5.1.0 on";
-    refusal(response::VERSION_NOT_SUPPORTED, remark)
+    error_response(response::VERSION_NOT_SUPPORTED, remark)
 }
 
 /// How long a broker may hold a long poll; none for other requests.
@@ -96,21 +96,21 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
         request::POP_MESSAGE | request::NOTIFICATION => "pollTime",
         _ => return None,
     };
-    Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_MAX))
+    Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_TIME_MAX))
 }
 
 /// The same pull or pop, which a broker answers at once; none for other requests.
 pub(super) fn without_waiting(command: &Command) -> Option<Command> {
     if command.code == request::POP_MESSAGE {
-        let mut at_once = command.clone();
+        let mut immediate = command.clone();
         // With its time of birth, a pop that may not wait would count as too late after half a second.
-        ["pollTime", "bornTime"].iter().for_each(|name| at_once.ext.set_number(name, 0));
-        return Some(at_once);
+        ["pollTime", "bornTime"].iter().for_each(|name| immediate.ext.set_number(name, 0));
+        return Some(immediate);
     }
     let flags: i32 = command.ext.get("sysFlag")?.parse().ok()?;
-    let mut at_once = command.clone();
-    at_once.ext.set_number("sysFlag", flags & !sys_flag::pull::SUSPEND);
-    matches!(command.code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE).then_some(at_once)
+    let mut immediate = command.clone();
+    immediate.ext.set_number("sysFlag", flags & !sys_flag::pull::SUSPEND);
+    matches!(command.code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE).then_some(immediate)
 }
 
 #[cfg(test)]
@@ -118,17 +118,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_producers_and_consumers_ask_of_a_broker_is_forwarded() {
-        use crate::protocol::requests::{Needs, Port};
+    fn producer_and_consumer_requests_are_forwarded() {
+        use crate::protocol::requests::{Requirement, Port};
         // Of tools, and of lite consumers, which only gRPC has.
         let others = [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
         for code in 0..=300_000 {
-            let needs = Port::Broker.terms(code).map(|terms| terms.needs);
-            let refusal = || of(&Command { code, ..Command::default() }).err().map(|answer| answer.code);
+            let needs = Port::Broker.policy(code).map(|terms| terms.needs);
+            let refusal = || resolve(&Command { code, ..Command::default() }).err().map(|response| response.code);
             let is_forwarded = || refusal() != Some(response::REQUEST_CODE_NOT_SUPPORTED);
             match needs {
-                Some(Needs::Nothing) => {}
-                Some(Needs::Tables | Needs::Rewind | Needs::Source) => assert!(!is_forwarded(), "{code}"),
+                Some(Requirement::Nothing) => {}
+                Some(Requirement::Tables | Requirement::Rewind | Requirement::Source) => assert!(!is_forwarded(), "{code}"),
                 Some(_) => assert_eq!(is_forwarded(), !others.contains(&code), "{code}"),
                 None => assert_eq!(is_forwarded(), code == request::GET_ROUTEINFO_BY_TOPIC, "{code}"),
             }
@@ -136,18 +136,18 @@ mod tests {
     }
 
     #[test]
-    fn requests_about_pops_and_timers_go_to_the_broker_that_they_name() {
+    fn pop_and_recall_requests_go_to_the_named_broker() {
         use request::*;
         let changes = [CHANGE_MESSAGE_INVISIBLETIME, RECALL_MESSAGE];
         for code in changes.into_iter().chain([PEEK_MESSAGE, NOTIFICATION, POLLING_INFO]) {
             let mut command = Command { code, ..Command::default() };
             command.ext.set("topic", "T");
-            assert!(matches!(of(&command), Ok(Destination::OnlyBrokerOf(topic)) if topic == "T"), "{code}");
+            assert!(matches!(resolve(&command), Ok(Destination::OnlyBrokerOf(topic)) if topic == "T"), "{code}");
             command.ext.set("bname", "b");
-            assert!(matches!(of(&command), Ok(Destination::Broker(name)) if name == "b"), "{code}");
+            assert!(matches!(resolve(&command), Ok(Destination::Broker(name)) if name == "b"), "{code}");
         }
         let body = br#"{"acks":[],"brokerName":"b"}"#.to_vec().into();
         let acks = Command { code: BATCH_ACK_MESSAGE, body, ..Command::default() };
-        assert!(matches!(of(&acks), Ok(Destination::Broker(name)) if name == "b"));
+        assert!(matches!(resolve(&acks), Ok(Destination::Broker(name)) if name == "b"));
     }
 }

@@ -7,26 +7,26 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::relay::{Heartbeat, Relay};
-use super::{destination, refusal};
+use super::{destination, error_response};
 use crate::env::mailbox::Receiver;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::remoting::{CallError, CloseReason, Connection, PushError, ReplySlot, Request, Service};
 
 /// Longer than clients wait, so that their own time limit decides.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Requests of a link that are at the broker at a time, long polls aside; further ones wait.
 const CALLS_MAX: u32 = 256;
 
 /// So many answers can wait for a client, also with a message of 4 MiB each.
-const UNPACED_MAX: usize = 8;
+const BACKPRESSURE_THRESHOLD: usize = 8;
 
 /// A slow broker keeps the client's pulls from other brokers waiting for so long at most.
-const TURN_TIME_MAX: Duration = Duration::from_secs(1);
+const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// A request on its way to a broker.
-pub(super) struct Job {
+pub(super) struct ForwardRequest {
     pub(super) command: Command,
     pub(super) reply: ReplySlot,
 }
@@ -35,11 +35,11 @@ pub(super) struct Job {
 pub(super) struct Link {
     relay: Arc<Relay>,
     broker: String,
-    open: Option<Open>,
+    open: Option<BrokerConnection>,
     calls: Arc<Semaphore>,
 }
 
-struct Open {
+struct BrokerConnection {
     address: Arc<str>,
     connection: Connection,
     /// The last that was sent over it.
@@ -53,23 +53,23 @@ impl Link {
     }
 
     /// Runs until the client has gone and its last requests are answered, or while there is no connection, until nothing waits.
-    pub(super) async fn run(mut self, mut jobs: Receiver<Box<Job>>) {
+    pub(super) async fn run(mut self, mut jobs: Receiver<Box<ForwardRequest>>) {
         while let Some(job) = jobs.recv().await {
             match self.connection().await {
                 // It was sent just now, or the same a moment ago.
-                Ok(_) if job.command.code == request::HEART_BEAT => job.reply.answer(Command::default()),
+                Ok(_) if job.command.code == request::HEART_BEAT => job.reply.respond(Command::default()),
                 Ok(connection) => self.forward(connection, *job).await,
-                Err(refused) => {
+                Err(error_response) => {
                     // Or each of those that wait would wait for an attempt of its own.
                     let waiting = (0..jobs.len()).map_while(|_| jobs.try_recv().ok());
-                    waiting.chain([job]).for_each(|job| job.reply.answer(refused.clone()));
+                    waiting.chain([job]).for_each(|job| job.reply.respond(error_response.clone()));
                 }
             }
             if self.open.is_none() {
                 self.relay.forget_link_if(&self.broker, || jobs.is_empty());
             }
         }
-        let _all_answered = self.calls.acquire_many(CALLS_MAX).await;
+        let _all_completed = self.calls.acquire_many(CALLS_MAX).await;
         if let Some(open) = self.open {
             open.connection.close("its client has left the Proxy");
         }
@@ -78,25 +78,25 @@ impl Link {
     /// The connection to today's master, which has had the client's latest heartbeat.
     async fn connection(&mut self) -> Result<Connection, Command> {
         let master = self.relay.shared.routes.master(&self.broker).await;
-        let address = master.map_err(|error| refusal(response::SYSTEM_ERROR, error))?.address;
+        let address = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?.address;
         if let Some(open) = self.open.take_if(|open| open.address != address) {
             open.connection.close("the broker has another master");
         }
         let open = match self.open.take_if(|open| !open.connection.is_closed()) {
             Some(open) => open,
             None => {
-                let back: Arc<dyn Service> = Arc::new(Back(Arc::clone(&self.relay)));
-                let connected = self.relay.outgoing.connect_for(&address, self.relay.client.remote(), &back).await;
-                let connection = connected.map_err(|error| failed(&self.relay, &error))?;
-                Open { address, connection, heartbeat: None }
+                let service: Arc<dyn Service> = Arc::new(BrokerToClient(Arc::clone(&self.relay)));
+                let connected = self.relay.outgoing.connect_for(&address, self.relay.client.remote(), &service).await;
+                let connection = connected.map_err(|error| failure_response(&self.relay, &error))?;
+                BrokerConnection { address, connection, heartbeat: None }
             }
         };
         let open = self.open.insert(open);
         if let Some(latest) = self.relay.heartbeat()
             && !open.heartbeat.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &latest))
         {
-            let answer = open.connection.call(latest.command.clone(), ANSWER_TIME_MAX).await;
-            if answer.map_err(|error| failed(&self.relay, &error))?.code == response::SUCCESS {
+            let response = open.connection.call(latest.command.clone(), RESPONSE_TIMEOUT).await;
+            if response.map_err(|error| failure_response(&self.relay, &error))?.code == response::SUCCESS {
                 open.heartbeat = Some(latest);
             }
         }
@@ -104,19 +104,19 @@ impl Link {
     }
 
     /// What wants no answer becomes a call too, so that it counts until the broker has it.
-    async fn forward(&self, connection: Connection, Job { command, mut reply }: Job) {
-        let held = destination::poll_time(&command);
-        let permit = match held {
+    async fn forward(&self, connection: Connection, ForwardRequest { command, mut reply }: ForwardRequest) {
+        let poll_time = destination::poll_time(&command);
+        let permit = match poll_time {
             Some(_) => None,
             None => Arc::clone(&self.calls).acquire_owned().await.ok(),
         };
         let relay = Arc::clone(&self.relay);
-        self.relay.begin(async move {
-            let answer = match held {
-                Some(held) => poll(&connection, command, held, &mut reply, relay.client.in_flight()).await,
-                None => connection.call(command, ANSWER_TIME_MAX).await,
+        self.relay.spawn_in_order(async move {
+            let response = match poll_time {
+                Some(poll_time) => poll(&connection, command, poll_time, &mut reply, relay.client.in_flight()).await,
+                None => connection.call(command, RESPONSE_TIMEOUT).await,
             };
-            reply.answer(answer.unwrap_or_else(|error| failed(&relay, &error)));
+            reply.respond(response.unwrap_or_else(|error| failure_response(&relay, &error)));
             drop(permit);
         });
     }
@@ -127,47 +127,47 @@ impl Link {
 async fn poll(
     broker: &Connection,
     command: Command,
-    held: Duration,
+    poll_time: Duration,
     reply: &mut ReplySlot,
     in_flight: usize,
 ) -> Result<Command, CallError> {
-    if in_flight > UNPACED_MAX
-        && let Some(at_once) = destination::without_waiting(&command)
+    if in_flight > BACKPRESSURE_THRESHOLD
+        && let Some(immediate) = destination::without_waiting(&command)
     {
         if !reply.may_read().await {
             return Err(CallError::Closed(CloseReason::Peer));
         }
-        let mut call = pin!(broker.call(at_once, ANSWER_TIME_MAX));
-        let answer = match tokio::time::timeout(TURN_TIME_MAX, &mut call).await {
-            Ok(answer) => answer?,
+        let mut call = pin!(broker.call(immediate, RESPONSE_TIMEOUT));
+        let response = match tokio::time::timeout(READ_PERMIT_HOLD_MAX, &mut call).await {
+            Ok(response) => response?,
             Err(_) => {
                 reply.suspend();
                 call.await?
             }
         };
-        if !matches!(answer.code, response::PULL_NOT_FOUND | response::POLLING_TIMEOUT) {
-            return Ok(answer);
+        if !matches!(response.code, response::PULL_NOT_FOUND | response::POLLING_TIMEOUT) {
+            return Ok(response);
         }
     }
     reply.suspend();
-    broker.call(command, ANSWER_TIME_MAX + held).await
+    broker.call(command, RESPONSE_TIMEOUT + poll_time).await
 }
 
 /// With either code a producer tries another broker.
-fn failed(relay: &Relay, error: &CallError) -> Command {
+fn failure_response(relay: &Relay, error: &CallError) -> Command {
     if matches!(error, CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) {
-        return refusal(response::SYSTEM_BUSY, error);
+        return error_response(response::SYSTEM_BUSY, error);
     }
     if !relay.client.is_closed() {
-        relay.shared.routes.expire();
+        relay.shared.routes.refresh_sooner();
     }
-    refusal(response::SYSTEM_ERROR, format_args!("the Proxy got no answer from the broker: {error}"))
+    error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no answer from the broker: {error}"))
 }
 
 /// Passes on to the client what a broker tells or asks it.
-struct Back(Arc<Relay>);
+struct BrokerToClient(Arc<Relay>);
 
-impl Service for Back {
+impl Service for BrokerToClient {
     fn request(&self, Request { command, reply, .. }: Request) {
         let client = self.0.client.clone();
         if command.is_oneway() {
@@ -176,8 +176,8 @@ impl Service for Back {
             return;
         }
         self.0.spawn(async move {
-            let answer = client.call(command, ANSWER_TIME_MAX).await;
-            reply.answer(answer.unwrap_or_else(|error| refusal(response::SYSTEM_ERROR, error)));
+            let response = client.call(command, RESPONSE_TIMEOUT).await;
+            reply.respond(response.unwrap_or_else(|error| error_response(response::SYSTEM_ERROR, error)));
         });
     }
 

@@ -26,38 +26,38 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use super::{Shared, grpc, locked};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, Opened};
-use crate::env::Arrival;
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort};
+use crate::env::AcceptedConnection;
 use crate::protocol::command::Command;
 use crate::protocol::requests;
 use crate::remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
 use relay::Relay;
 
 /// How HTTP/2 begins. As the length of a frame it would be more than a GiB.
-const HTTP2: &[u8] = b"PRI ";
+const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
 /// Opens the port.
-pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) -> Result<Opened, dispatch::Error> {
+pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
-    let port = Arc::new(Port { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
+    let port = Arc::new(RemotingService { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
-    dispatch.greeted_by(port.clone()).open(&shared.owner, address, Some(&admission), port)
+    dispatch.with_greeter(port.clone()).open(&shared.owner, address, Some(&admission), port)
 }
 
-struct Port {
+struct RemotingService {
     shared: Arc<Shared>,
     /// Sweeps and drains the connections of all links.
     outgoing: Client,
     relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
 }
 
-impl Service for Port {
+impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
         let mut relays = locked(&self.relays);
         let relay = relays.entry(connection.id());
         let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.outgoing, connection)));
         drop(relays);
-        relay.take(command, reply);
+        relay.handle_request(command, reply);
     }
 
     fn closed(&self, connection: &Connection) {
@@ -68,22 +68,22 @@ impl Service for Port {
     }
 }
 
-impl Greeter for Port {
-    fn greet(&self, Arrival { stream, place }: Arrival) -> Pin<Box<dyn Future<Output = Option<Arrival>> + Send + '_>> {
+impl Greeter for RemotingService {
+    fn greet(&self, AcceptedConnection { stream, permit }: AcceptedConnection) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>> {
         let shared = &self.shared;
         Box::pin(async move {
             let mut stream = handshake(stream, &shared.tls, &shared.transport).await?;
-            let first = tokio::time::timeout(shared.transport.limits().idle, stream.look_ahead(HTTP2.len()));
-            if !(first.await.ok()?.ok()?.starts_with(HTTP2) && shared.options.grpc_on_remoting_port) {
-                return Some(Arrival { stream, place });
+            let first = tokio::time::timeout(shared.transport.limits().idle, stream.look_ahead(HTTP2_PREFACE_START.len()));
+            if !(first.await.ok()?.ok()?.starts_with(HTTP2_PREFACE_START) && shared.options.grpc_on_remoting_port) {
+                return Some(AcceptedConnection { stream, permit });
             }
-            grpc::take_over(shared, Arrival { stream, place });
+            grpc::spawn_connection(shared, AcceptedConnection { stream, permit });
             None
         })
     }
 }
 
 /// An answer of the Proxy itself that says no.
-fn refusal(code: i32, remark: impl fmt::Display) -> Command {
+fn error_response(code: i32, remark: impl fmt::Display) -> Command {
     Command { code, remark: Some(remark.to_string()), ..Command::default() }
 }

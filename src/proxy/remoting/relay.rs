@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::destination::{self, Destination};
-use super::link::{Job, Link};
-use super::refusal;
+use super::link::{ForwardRequest, Link};
+use super::error_response;
 use crate::env::TaskKind;
 use crate::env::mailbox::{self, Sender, oneshot};
 use crate::protocol::body::heartbeat::HeartbeatData;
@@ -36,17 +36,17 @@ const QUERIES_MAX: usize = 256;
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 
 /// A client sends each heartbeat once for every broker that it knows. Equal ones within this time count as one.
-const HEARTBEAT_ROUND: Duration = Duration::from_secs(1);
+const HEARTBEAT_DEDUP_WINDOW: Duration = Duration::from_secs(1);
 
 /// What goes to all brokers is answered after this time at the latest, so that a silent one does not make it fail.
-const BROADCAST_TIME_MAX: Duration = Duration::from_secs(1);
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a client has said of itself.
 pub(super) struct Heartbeat {
     pub(super) command: Command,
     data: HeartbeatData,
     /// Monotonic.
-    came: Duration,
+    received_at: Duration,
 }
 
 /// One client.
@@ -59,9 +59,9 @@ pub(super) struct Relay {
 
 #[derive(Default)]
 struct State {
-    links: HashMap<String, Sender<Box<Job>>>,
+    links: HashMap<String, Sender<Box<ForwardRequest>>>,
     /// Brokers in the routes that it was given since its last heartbeat.
-    routed: HashSet<String>,
+    routed_brokers: HashSet<String>,
     heartbeat: Option<Arc<Heartbeat>>,
     /// By the hash of topic and key: how many brokers were asked.
     queries: HashMap<u64, usize>,
@@ -69,7 +69,7 @@ struct State {
 }
 
 /// An answer either way; one that is an error ends the work early.
-type Answered = Result<Command, Command>;
+type ResponseResult = Result<Command, Command>;
 
 impl Relay {
     pub(super) fn new(shared: &Arc<Shared>, outgoing: &Client, client: Connection) -> Arc<Relay> {
@@ -77,11 +77,11 @@ impl Relay {
     }
 
     /// Takes a request of the client.
-    pub(super) fn take(self: Arc<Self>, command: Command, reply: ReplySlot) {
-        match destination::of(&command) {
-            Ok(Destination::Broker(broker)) => self.pass(&broker, Job { command, reply }),
-            Ok(destination) => Arc::clone(&self).begin(self.serve(destination, Job { command, reply })),
-            Err(refused) => reply.answer(*refused),
+    pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
+        match destination::resolve(&command) {
+            Ok(Destination::Broker(broker)) => self.forward(&broker, ForwardRequest { command, reply }),
+            Ok(destination) => Arc::clone(&self).spawn_in_order(self.serve(destination, ForwardRequest { command, reply })),
+            Err(refused) => reply.respond(*refused),
         }
     }
 
@@ -107,7 +107,7 @@ impl Relay {
     }
 
     /// Runs a task here until it first waits, so that requests are passed on in order. Spawned tasks begin in any order.
-    pub(super) fn begin(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn_in_order(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut task = Box::pin(task);
         if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             self.spawn(task);
@@ -118,8 +118,8 @@ impl Relay {
         locked(&self.state)
     }
 
-    fn pass(self: &Arc<Self>, broker: &str, job: Job) {
-        let busy = |job: Job, why: String| job.reply.answer(refusal(response::SYSTEM_BUSY, why));
+    fn forward(self: &Arc<Self>, broker: &str, job: ForwardRequest) {
+        let busy = |job: ForwardRequest, reason: String| job.reply.respond(error_response(response::SYSTEM_BUSY, reason));
         let mut state = self.state();
         if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
             let (link, jobs) = mailbox::bounded(JOBS_MAX);
@@ -138,54 +138,54 @@ impl Relay {
     }
 
     /// Passes the request on now; the answer comes later.
-    fn ask(self: &Arc<Self>, broker: &str, command: Command) -> oneshot::Receiver<Command> {
-        let (reply, answer) = ReplySlot::local(&command);
-        self.pass(broker, Job { command, reply });
-        answer
+    fn request_broker(self: &Arc<Self>, broker: &str, command: Command) -> oneshot::Receiver<Command> {
+        let (reply, response) = ReplySlot::local(&command);
+        self.forward(broker, ForwardRequest { command, reply });
+        response
     }
 
-    async fn serve(self: Arc<Self>, destination: Destination, Job { command, reply }: Job) {
+    async fn serve(self: Arc<Self>, destination: Destination, ForwardRequest { command, reply }: ForwardRequest) {
         let candidates = match destination {
-            Destination::Route => return reply.answer(self.route(command).await.unwrap_or_else(identity)),
-            Destination::Heartbeat => return reply.answer(self.register(command).await.unwrap_or_else(identity)),
-            Destination::Unregister => return reply.answer(self.unregister(&command).await),
+            Destination::Route => return reply.respond(self.route(command).await.unwrap_or_else(identity)),
+            Destination::Heartbeat => return reply.respond(self.handle_heartbeat(command).await.unwrap_or_else(identity)),
+            Destination::Unregister => return reply.respond(self.unregister(&command).await),
             Destination::Broker(broker) => Ok(vec![broker]),
             Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
             Destination::BrokerOfGroup(group) => Ok(self.brokers_of_group(&group).await),
             Destination::EachBrokerOf(topic) => {
-                self.brokers_of(&topic).await.map(|brokers| Vec::from_iter(self.next_of(brokers, &command)))
+                self.brokers_of(&topic).await.map(|brokers| Vec::from_iter(self.next_broker_for_query(brokers, &command)))
             }
             Destination::OnlyBrokerOf(topic) => match self.brokers_of(&topic).await {
-                Ok(brokers) if brokers.len() > 1 => Err(destination::unnamed()),
+                Ok(brokers) if brokers.len() > 1 => Err(destination::broker_not_named()),
                 found => found,
             },
         };
         match candidates {
-            Ok(brokers) => self.first_success(&brokers, Job { command, reply }).await,
-            Err(refused) => reply.answer(refused),
+            Ok(brokers) => self.first_success(&brokers, ForwardRequest { command, reply }).await,
+            Err(refused) => reply.respond(refused),
         }
     }
 
     /// Asks one after the other; what the last one says is the answer in any case.
-    async fn first_success(self: &Arc<Self>, brokers: &[String], job: Job) {
+    async fn first_success(self: &Arc<Self>, brokers: &[String], job: ForwardRequest) {
         let Some((last, others)) = brokers.split_last() else {
-            return job.reply.answer(refusal(response::SYSTEM_ERROR, "no broker has a topic of this request"));
+            return job.reply.respond(error_response(response::SYSTEM_ERROR, "no broker has a topic of this request"));
         };
         for broker in others {
-            if let Ok(answer) = self.ask(broker, job.command.clone()).await
-                && answer.code == response::SUCCESS
+            if let Ok(response) = self.request_broker(broker, job.command.clone()).await
+                && response.code == response::SUCCESS
             {
-                return job.reply.answer(answer);
+                return job.reply.respond(response);
             }
         }
-        self.pass(last, job);
+        self.forward(last, job);
     }
 
     /// Sorted by name.
     async fn brokers_of(&self, topic: &str) -> Result<Vec<String>, Command> {
         let route = self.shared.routes.topic(topic).await.map_err(|error| match error {
-            Error::NoRoute(_) => refusal(response::TOPIC_NOT_EXIST, error),
-            _ => refusal(response::SYSTEM_ERROR, error),
+            Error::NoRoute(_) => error_response(response::TOPIC_NOT_EXIST, error),
+            _ => error_response(response::SYSTEM_ERROR, error),
         })?;
         let mut brokers: Vec<String> = route.data.broker_datas.iter().map(|data| data.broker_name.clone()).collect();
         brokers.sort();
@@ -212,47 +212,47 @@ impl Relay {
     }
 
     /// Equal queries go to the brokers in turn.
-    fn next_of(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
+    fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
         let queries = &mut self.state().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
-        let asked = queries.remove(&key).unwrap_or(0);
+        let queried = queries.remove(&key).unwrap_or(0);
         if queries.len() >= QUERIES_MAX {
             queries.clear();
         }
-        if asked + 1 < brokers.len() {
-            queries.insert(key, asked + 1);
+        if queried + 1 < brokers.len() {
+            queries.insert(key, queried + 1);
         }
-        brokers.into_iter().nth(asked)
+        brokers.into_iter().nth(queried)
     }
 
     /// Not from the cache: clients keep routes themselves, and ask when they need a new one.
-    async fn route(&self, command: Command) -> Answered {
-        let answer = self.shared.routes.ask(command).await.map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
-        if answer.code != response::SUCCESS {
-            return Err(answer);
+    async fn route(&self, command: Command) -> ResponseResult {
+        let response = self.shared.routes.request_any(command).await.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        if response.code != response::SUCCESS {
+            return Err(response);
         }
         let mut route: TopicRouteData =
-            json::from_java(&answer.body.to_bytes()).map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
-        let address = advertised(&self.shared.options.remoting_access, self.client.local());
+            json::from_java(&response.body.to_bytes()).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        let address = advertised_address(&self.shared.options.remoting_access, self.client.local());
         for broker in &mut route.broker_datas {
-            broker.broker_addrs.values_mut().for_each(|of_broker| of_broker.clone_from(&address));
-            self.state().routed.insert(broker.broker_name.clone());
+            broker.broker_addrs.values_mut().for_each(|broker_address| broker_address.clone_from(&address));
+            self.state().routed_brokers.insert(broker.broker_name.clone());
         }
         Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
     }
 
     /// The answer offers no short heartbeats, so each is whole and can be said again to a broker that comes later.
-    async fn register(self: &Arc<Self>, command: Command) -> Answered {
-        let (body, came) = (command.body.to_bytes(), self.shared.steady());
+    async fn handle_heartbeat(self: &Arc<Self>, command: Command) -> ResponseResult {
+        let (body, received_at) = (command.body.to_bytes(), self.shared.monotonic_now());
         if body.len() > HEARTBEAT_BYTES_MAX {
             let remark = format!("a heartbeat through a Proxy has at most {HEARTBEAT_BYTES_MAX} bytes");
-            return Err(refusal(response::SYSTEM_ERROR, remark));
+            return Err(error_response(response::SYSTEM_ERROR, remark));
         }
-        let data: HeartbeatData = json::from_java(&body).map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
+        let data: HeartbeatData = json::from_java(&body).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let groups: Vec<String> = data.consumer_data_set.iter().map(|data| data.group_name.clone()).collect();
-        let mut brokers = std::mem::take(&mut self.state().routed);
-        if !self.heartbeat().is_some_and(|last| last.data == data && came < last.came + HEARTBEAT_ROUND) {
-            self.state().heartbeat = Some(Arc::new(Heartbeat { command, data, came }));
+        let mut brokers = std::mem::take(&mut self.state().routed_brokers);
+        if !self.heartbeat().is_some_and(|last| last.data == data && received_at < last.received_at + HEARTBEAT_DEDUP_WINDOW) {
+            self.state().heartbeat = Some(Arc::new(Heartbeat { command, data, received_at }));
         } else if brokers.is_empty() {
             return Ok(Command::default());
         }
@@ -270,7 +270,7 @@ impl Relay {
             data.producer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("producerGroup"));
             data.consumer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("consumerGroup"));
             let command = Command { body: Bytes::from(json::to_java(&data)).into(), ..last.command.clone() };
-            *last = Arc::new(Heartbeat { command, data, came: last.came });
+            *last = Arc::new(Heartbeat { command, data, received_at: last.received_at });
         }
         self.broadcast(HashSet::new(), command).await
     }
@@ -278,19 +278,19 @@ impl Relay {
     /// To these brokers and to those with a link. One that misses it has lost its connection, and with it what it knew of the client.
     async fn broadcast(self: &Arc<Self>, mut brokers: HashSet<String>, command: &Command) -> Command {
         brokers.extend(self.state().links.keys().cloned());
-        let answers: Vec<_> = brokers.iter().map(|broker| self.ask(broker, command.clone())).collect();
+        let responses: Vec<_> = brokers.iter().map(|broker| self.request_broker(broker, command.clone())).collect();
         let all = async {
-            for answer in answers {
-                let _whatever = answer.await;
+            for response in responses {
+                let _ignored = response.await;
             }
         };
-        let _late = tokio::time::timeout(BROADCAST_TIME_MAX, all).await;
+        let _timed_out = tokio::time::timeout(BROADCAST_TIMEOUT, all).await;
         Command::default()
     }
 }
 
 /// The Proxy's address in routes: `remotingAccessAddr`, with or without a port, or else where the client's connection arrived.
-fn advertised(access: &str, local: SocketAddr) -> String {
+fn advertised_address(access: &str, local: SocketAddr) -> String {
     match access.parse() {
         Ok(ip) => SocketAddr::new(ip, local.port()).to_string(),
         Err(_) if access.is_empty() => SocketAddr::new(local.ip().to_canonical(), local.port()).to_string(),

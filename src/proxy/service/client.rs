@@ -3,87 +3,87 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{group_of, lite, settings};
+use super::{required_group, lite, settings};
 use crate::proxy::Error;
 use crate::proxy::api::{self, ClientType, Code, TelemetryCommand, telemetry_command::Command};
-use crate::proxy::grpc::{Call, Caller, Failure, Responses};
-use crate::proxy::receipts::Change;
+use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
+use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::session::{self, Session};
 
 /// How long the stream of a session that has ended stays open. A client that says goodbye closes it itself, and opens another if we are faster.
-const GOODBYE_PATIENCE: Duration = Duration::from_secs(5);
+const STREAM_CLOSE_DELAY: Duration = Duration::from_secs(5);
 
 /// How long, and at which pauses, settings wait for brokers that are starting. Some clients send theirs only once.
-const BROKERS_PATIENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
+const BROKER_STARTUP_WAIT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 
 /// How long a consumer that has said goodbye keeps its messages, as in Java: its last acks may be on their way.
-const LAST_ACKS_MILLIS: i64 = 1_000;
+const FINAL_ACK_GRACE_MILLIS: i64 = 1_000;
 
-pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, Failure> {
+pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFailure> {
     let session = call.caller.session()?;
-    let presence = session.open_stream();
-    let outcome = converse(call, &session).await;
-    if matches!(outcome, Err(Failure::Cancelled)) {
+    let stream_guard = session.open_stream();
+    let outcome = run_telemetry(call, &session).await;
+    if matches!(outcome, Err(GrpcFailure::Cancelled)) {
         let peer = &call.caller.peer;
-        session.connection_broke(peer.remote, peer.last_call(), peer.shared.steady());
+        session.on_connection_lost(peer.remote, peer.last_call(), peer.shared.monotonic_now());
     }
     // Not when the Proxy stops: then the client goes on through another.
-    if matches!(outcome, Err(Failure::Cancelled)) && !session.is_listening() && !session.has_ended() {
+    if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
-    presence.break_off();
+    stream_guard.abort();
     outcome
 }
 
-async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc<Session>) -> Result<Code, Failure> {
-    let outlet = session.listen(&caller.peer.responses);
+async fn run_telemetry(Call { caller, requests, responses }: &mut Call, session: &Arc<Session>) -> Result<Code, GrpcFailure> {
+    let outbox = session.open_outbox(&caller.peer.responses);
     responses.open()?;
     loop {
-        let told = async {
-            let told = outlet.next(session).await;
-            if told.is_none() {
-                Box::pin(tokio::time::sleep(GOODBYE_PATIENCE)).await;
+        let outgoing = async {
+            let outgoing = outbox.next(session).await;
+            if outgoing.is_none() {
+                Box::pin(tokio::time::sleep(STREAM_CLOSE_DELAY)).await;
             }
-            told.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))
+            outgoing.ok_or_else(|| GrpcFailure::Unavailable("the session has ended".to_owned()))
         };
         tokio::select! {
             said = requests.next() => match said? {
-                Some(said) => Box::pin(hear(caller, session, said, responses)).await?,
+                Some(said) => Box::pin(on_client_command(caller, session, said, responses)).await?,
                 None => return Ok(Code::Ok),
             },
-            told = told => Box::pin(responses.write(told?)).await?,
-            () = caller.shared().env.tasks.cancelled() => return Err(Failure::stopping()),
+            told = outgoing => Box::pin(responses.write(told?)).await?,
+            () = caller.shared().env.tasks.cancelled() => return Err(GrpcFailure::shutting_down()),
         }
     }
 }
 
-async fn hear(
+async fn on_client_command(
     caller: &Caller,
     session: &Arc<Session>,
-    mut said: Box<TelemetryCommand>,
+    mut command: Box<TelemetryCommand>,
     responses: &mut Responses,
-) -> Result<(), Failure> {
+) -> Result<(), GrpcFailure> {
     let shared = caller.shared();
-    let Some(Command::Settings(settings)) = &mut said.command else {
-        session.answered(&said);
+    let Some(Command::Settings(settings)) = &mut command.command else {
+        session.on_client_response(&command);
         return Ok(());
     };
-    let (patience, pause) = BROKERS_PATIENCE;
-    let until = shared.steady() + patience;
-    let may_wait = || shared.steady() < until && !shared.env.tasks.is_cancelled();
-    session.declare(loop {
-        match settings::complete(shared, settings).await {
+    let (max_wait, pause) = BROKER_STARTUP_WAIT;
+    let deadline = shared.monotonic_now() + max_wait;
+    let may_wait = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
+    session.set_profile(loop {
+        match settings::complete_settings(shared, settings).await {
             Err(error) if error.code() >= Code::TooManyRequests && may_wait() => tokio::time::sleep(pause).await,
-            outcome => break outcome.map_err(settings_refused)?,
+            outcome => break outcome.map_err(settings_error)?,
         }
     });
-    session.announce(shared, shared.steady());
-    said.status = Some(Code::Ok.into());
-    responses.send(&*said).await
+    session.heartbeat_if_due(shared, shared.monotonic_now());
+    command.status = Some(Code::Ok.into());
+    responses.send(&*command).await
 }
 
 /// Java's Proxy has one prefix for every failure of settings, except for those that have no content.
-fn settings_refused(error: Error) -> Error {
+fn settings_error(error: Error) -> Error {
     match error.code() {
         Code::UnrecognizedClientType => error,
         code => Error::Refused(code, format!("process client telemetryCommand failed. {}", error.message())),
@@ -97,7 +97,7 @@ pub(in crate::proxy) async fn heartbeat(
 ) -> Result<api::HeartbeatResponse, Error> {
     let session = caller.session()?;
     match request.client_type() {
-        ClientType::Unspecified if !session.is_listening() => {
+        ClientType::Unspecified if !session.has_telemetry() => {
             return Err(Error::refused(
                 Code::UnrecognizedClientType,
                 "cannot find client settings for this client; it has no telemetry here, and its heartbeat names no type",
@@ -106,9 +106,9 @@ pub(in crate::proxy) async fn heartbeat(
         ClientType::Unspecified | ClientType::Producer => {}
         // Another Proxy may be renewing its messages, and asks the brokers whether it is alive.
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
-            session.observe_group(group_of(&request.group)?, kind == ClientType::LitePushConsumer);
+            session.observe_group(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }
-        _ => _ = group_of(&request.group)?,
+        _ => _ = required_group(&request.group)?,
     }
     Ok(api::HeartbeatResponse::default())
 }
@@ -119,7 +119,7 @@ pub(in crate::proxy) async fn terminate(
 ) -> Result<api::NotifyClientTerminationResponse, Error> {
     if let Some(session) = caller.shared().sessions.find(caller.id()?) {
         lite::unsubscribe(caller, &session).await;
-        session::end(caller.shared(), &session, Change { millis: LAST_ACKS_MILLIS, ..Change::GIVE_BACK });
+        session::end_session(caller.shared(), &session, VisibilityChange { millis: FINAL_ACK_GRACE_MILLIS, ..VisibilityChange::RELEASE });
     }
     Ok(api::NotifyClientTerminationResponse::default())
 }

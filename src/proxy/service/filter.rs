@@ -15,14 +15,14 @@ use crate::proxy::error::require;
 /// A call yields after it has parsed an expression of more bytes than this.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
 
-/// Lets other tasks run if [`subscription`] had a long expression to parse. A connection may bring many of them at once.
-pub(super) async fn yield_after(filter: Option<&FilterExpression>) {
+/// Lets other tasks run if [`to_subscription`] had a long expression to parse. A connection may bring many of them at once.
+pub(super) async fn yield_if_long(filter: Option<&FilterExpression>) {
     if filter.is_some_and(|filter| filter.expression.len() > SHORT_EXPRESSION_BYTES) {
         let_others_run().await;
     }
 }
 
-pub(super) fn subscription(
+pub(super) fn to_subscription(
     topic: &str,
     filter: Option<&FilterExpression>,
     now: Millis,
@@ -34,7 +34,7 @@ pub(super) fn subscription(
         "a filter has at most {} bytes",
         sql92::LENGTH_MAX
     );
-    let mut wanted = SubscriptionData {
+    let mut subscription = SubscriptionData {
         topic: topic.to_owned(),
         sub_string: text.to_owned(),
         sub_version: now.0,
@@ -44,31 +44,31 @@ pub(super) fn subscription(
         require!(!text.is_empty(), IllegalFilterExpression, "Expression can't be null! SQL92; the filter is empty");
         // In Java it is the broker that parses the expression, and this is its text.
         sql92::Filter::parse(text)
-            .map_err(|error| illegal(&error).prefixed("parse the consumer's subscription failed"))?;
-        wanted.expression_type = "SQL92".to_owned();
+            .map_err(|error| illegal_filter(&error).with_prefix("parse the consumer's subscription failed"))?;
+        subscription.expression_type = "SQL92".to_owned();
     } else if filter::tag_codes(text).map_err(illegal_tags)?.is_none() {
-        wanted.sub_string = "*".to_owned();
+        subscription.sub_string = "*".to_owned();
     } else {
         for tag in text.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {
-            wanted.code_set.insert(string_hash(tag));
-            wanted.tags_set.insert(tag.to_owned());
+            subscription.code_set.insert(string_hash(tag));
+            subscription.tags_set.insert(tag.to_owned());
         }
     }
-    Ok(wanted)
+    Ok(subscription)
 }
 
-fn illegal(reason: &impl ToString) -> Error {
+fn illegal_filter(reason: &impl ToString) -> Error {
     Error::Refused(Code::IllegalFilterExpression, reason.to_string())
 }
 
 fn illegal_tags(error: FilterError) -> Error {
     match error {
-        FilterError::Empty(_) => illegal(&error).prefixed("subString split error"),
-        FilterError::TooMany(_) => illegal(&error),
+        FilterError::Empty(_) => illegal_filter(&error).with_prefix("subString split error"),
+        FilterError::TooMany(_) => illegal_filter(&error),
     }
 }
 
 /// Brokers compare only the hashes of tags.
-pub(super) fn has_wanted_tag(wanted: &SubscriptionData, record: &RecordView<'_>) -> bool {
-    wanted.tags_set.is_empty() || record.property(key::TAGS).is_some_and(|tag| wanted.tags_set.contains(tag))
+pub(super) fn matches_tags(subscription: &SubscriptionData, record: &RecordView<'_>) -> bool {
+    subscription.tags_set.is_empty() || record.property(key::TAGS).is_some_and(|tag| subscription.tags_set.contains(tag))
 }

@@ -2,28 +2,28 @@
 
 use std::sync::Arc;
 
-use super::{group_of, topic_of};
+use super::{required_group, required_topic};
 use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscriptions, OffsetKind, OffsetOption};
 use crate::protocol::codes::request;
 use crate::proxy::api::{self, Code, LiteSubscriptionAction as Action, offset_option::OffsetType};
-use crate::proxy::brokers::{ANSWER_PATIENCE, with_body};
+use crate::proxy::brokers::{RESPONSE_TIMEOUT, command_with_body};
 use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
-use crate::proxy::routes::AGE;
-use crate::proxy::session::{Interest, Session};
+use crate::proxy::routes::CACHE_MAX_AGE;
+use crate::proxy::session::{ClientProfile, Session};
 use crate::proxy::{Error, Shared, message};
 
 /// By how many lite topics a client may be over its quota, as in Java: it counts them itself, and its threads race.
 const QUOTA_SLACK: usize = 300;
 
-pub(in crate::proxy) async fn sync_lite(
+pub(in crate::proxy) async fn sync_lite_subscription(
     caller: &Caller,
     request: &api::SyncLiteSubscriptionRequest,
 ) -> Result<api::SyncLiteSubscriptionResponse, Error> {
-    let (shared, topic, name) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
+    let (shared, topic, name) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     let unknown =
-        |error| Error::refused(Code::BadRequest, error).prefixed("unknown LiteSubscriptionAction: UNRECOGNIZED");
+        |error| Error::refused(Code::BadRequest, error).with_prefix("unknown LiteSubscriptionAction: UNRECOGNIZED");
     let action = match Action::try_from(request.action).map_err(unknown)? {
         Action::PartialAdd => LiteAction::PartialAdd,
         Action::PartialRemove => LiteAction::PartialRemove,
@@ -32,8 +32,8 @@ pub(in crate::proxy) async fn sync_lite(
     };
     request.lite_topic_set.iter().try_for_each(|name| message::check_lite_topic(name, &shared.options))?;
     let route = shared.routes.topic(topic).await?;
-    let group = catalogue::group(shared, name, Some(&route), AGE).await?;
-    check_parent(&group, topic)?;
+    let group = catalogue::group(shared, name, Some(&route), CACHE_MAX_AGE).await?;
+    check_parent_topic(&group, topic)?;
     let (count, quota) = (request.lite_topic_set.len(), group.lite_quota().unsigned_abs() as usize);
     require!(
         count <= quota + QUOTA_SLACK,
@@ -49,13 +49,13 @@ pub(in crate::proxy) async fn sync_lite(
         offset_option: request.offset_option.and_then(|option| option.offset_type).map(offset_option),
         version: request.version(),
     };
-    tell_brokers(shared, &caller.session()?, change).await?;
+    send_to_brokers(shared, &caller.session()?, change).await?;
     Ok(api::SyncLiteSubscriptionResponse::default())
 }
 
 /// Ends the subscriptions of a client that leaves, if it is a lite consumer.
 pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
-    let (Interest { group: Some(group), is_lite: true, mut topics }, Ok(client)) = (session.interest(), caller.id())
+    let (ClientProfile { group: Some(group), is_lite: true, mut topics }, Ok(client)) = (session.profile(), caller.id())
     else {
         return;
     };
@@ -67,12 +67,12 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
         topic: parent.topic,
         ..LiteSubscription::default()
     };
-    if let Err(error) = tell_brokers(caller.shared(), session, change).await {
+    if let Err(error) = send_to_brokers(caller.shared(), session, change).await {
         tracing::debug!(client, %error, "lite subscriptions stay until they expire");
     }
 }
 
-pub(super) fn check_parent(group: &Group, topic: &str) -> Result<(), Error> {
+pub(super) fn check_parent_topic(group: &Group, topic: &str) -> Result<(), Error> {
     let (name, parent) = (&group.0.group_name, group.lite_parent());
     require!(
         parent == Some(topic),
@@ -84,18 +84,18 @@ pub(super) fn check_parent(group: &Group, topic: &str) -> Result<(), Error> {
 }
 
 /// One that fails does not keep the change from the others.
-async fn tell_brokers(shared: &Shared, session: &Arc<Session>, change: LiteSubscription) -> Result<(), Error> {
+async fn send_to_brokers(shared: &Shared, session: &Arc<Session>, change: LiteSubscription) -> Result<(), Error> {
     let route = shared.routes.topic(&change.topic).await?;
-    let command = with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
+    let command = command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
     let mut outcome = Ok(());
-    for share in route.readable() {
-        outcome = outcome.and(session.call(shared, &share.master, command.clone(), ANSWER_PATIENCE).await.map(drop));
+    for broker_queues in route.readable() {
+        outcome = outcome.and(session.call(shared, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop));
     }
     outcome
 }
 
-fn offset_option(asked: OffsetType) -> OffsetOption {
-    let (kind, value) = match asked {
+fn offset_option(requested: OffsetType) -> OffsetOption {
+    let (kind, value) = match requested {
         OffsetType::Policy(policy) => (OffsetKind::Policy, policy.into()),
         OffsetType::Offset(offset) => (OffsetKind::Offset, offset),
         OffsetType::TailN(count) => (OffsetKind::TailN, count),

@@ -19,7 +19,7 @@ mod send;
 mod settings;
 
 pub(super) use client::{heartbeat, telemetry, terminate};
-pub(super) use lite::sync_lite;
+pub(super) use lite::sync_lite_subscription;
 pub(super) use outcome::{acknowledge, change_invisible, dead_letter};
 pub(super) use receive::receive;
 pub(super) use route::{assignment, route};
@@ -28,7 +28,7 @@ pub(super) use send::{end_transaction, recall, send};
 use std::time::Duration;
 
 use super::api::{self, Code, Resource, Status};
-use super::error::{WRAPPED, require};
+use super::error::{PROXY_EXCEPTION_PREFIX, require};
 use super::{Error, Shared};
 use crate::protocol::ids::millis;
 use crate::protocol::topic_name::{self, GROUP_LENGTH_MAX, NameError, SYSTEM_GROUP_PREFIX, TOPIC_LENGTH_MAX};
@@ -37,12 +37,12 @@ use crate::protocol::topic_name::{self, GROUP_LENGTH_MAX, NameError, SYSTEM_GROU
 pub(super) const BATCH_MAX: usize = 1_024;
 
 /// Bytes of a namespace or a host, which a route repeats for each queue.
-const NAME_MAX: usize = 255;
+const NAME_BYTES_MAX: usize = 255;
 
 const ILLEGAL_CHARACTERS: &str =
     "contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$; these are letters, digits, %, |, _ and -";
 
-fn topic_of(topic: &Option<Resource>) -> Result<&str, Error> {
+fn required_topic(topic: &Option<Resource>) -> Result<&str, Error> {
     let missing = || Error::refused(Code::IllegalTopic, "The specified topic is blank; the request names no topic");
     checked_topic(topic.as_ref().ok_or_else(missing)?)
 }
@@ -62,11 +62,11 @@ fn checked_topic(Resource { resource_namespace, name }: &Resource) -> Result<&st
         Error::Refused(Code::IllegalTopic, reason)
     })?;
     require!(!topic_name::is_system(name), IllegalTopic, "cannot access system topic; {name} is reserved");
-    require!(resource_namespace.len() <= NAME_MAX, IllegalTopic, "a namespace has at most {NAME_MAX} bytes");
+    require!(resource_namespace.len() <= NAME_BYTES_MAX, IllegalTopic, "a namespace has at most {NAME_BYTES_MAX} bytes");
     Ok(name)
 }
 
-fn group_of(group: &Option<Resource>) -> Result<&str, Error> {
+fn required_group(group: &Option<Resource>) -> Result<&str, Error> {
     let name = group.as_ref().map_or("", |group| &group.name);
     topic_name::check_group(name).map_err(|error| {
         let reason = match error {
@@ -87,30 +87,30 @@ fn group_of(group: &Option<Resource>) -> Result<&str, Error> {
     Ok(name)
 }
 
-fn invisible_millis(shared: &Shared, asked: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
-    let (asked, min, max) = (asked.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
-    require!(asked >= min, IllegalInvisibleTime, "the invisibleTime is too small. min is {min}; it is {asked} ms");
+fn invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
+    let (requested, min, max) = (requested.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
+    require!(requested >= min, IllegalInvisibleTime, "the invisibleTime is too small. min is {min}; it is {requested} ms");
     require!(
-        max == 0 || asked <= max,
+        max == 0 || requested <= max,
         IllegalInvisibleTime,
-        "the invisibleTime is too large. max is {max}; it is {asked} ms, above maxInvisibleTimeMills"
+        "the invisibleTime is too large. max is {max}; it is {requested} ms, above maxInvisibleTimeMills"
     );
-    Ok(asked)
+    Ok(requested)
 }
 
 /// The route has no master that may be read or written; perhaps the next one has.
-fn no_queue(shared: &Shared, topic: &str, kind: &str) -> Error {
-    shared.routes.expire();
+fn no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
+    shared.routes.refresh_sooner();
     Error::Refused(Code::Forbidden, format!("no {kind} queue; no master has one of {topic}"))
 }
 
 /// The same for a send or a poll, where Java's text has a prefix.
-fn no_queue_to_use(shared: &Shared, topic: &str, kind: &str) -> Error {
-    Error::Refused(Code::Forbidden, format!("{WRAPPED}{}", no_queue(shared, topic, kind)))
+fn prefixed_no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
+    Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, kind)))
 }
 
 /// Where Java's Proxy sums up the failures of entries, its message is the name of their code.
-fn summarized(status: Status) -> Status {
+fn with_code_prefix(status: Status) -> Status {
     match status.code() {
         Code::Ok | Code::MultipleResults => status,
         code => Status { message: format!("{}; {}", code.as_str_name(), status.message), ..status },
@@ -118,7 +118,7 @@ fn summarized(status: Status) -> Status {
 }
 
 /// The status of a call whose entries have these.
-fn overall<'s>(mut statuses: impl Iterator<Item = &'s Status>) -> Option<Status> {
+fn overall_status<'s>(mut statuses: impl Iterator<Item = &'s Status>) -> Option<Status> {
     let first = statuses.next()?;
     Some(if statuses.all(|status| status.code == first.code) { first.clone() } else { Code::MultipleResults.into() })
 }

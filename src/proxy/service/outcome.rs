@@ -2,35 +2,35 @@
 
 use std::time::Duration;
 
-use super::{BATCH_MAX, group_of, invisible_millis, overall, summarized, topic_of};
+use super::{BATCH_MAX, required_group, invisible_millis, overall_status, with_code_prefix, required_topic};
 use crate::proxy::api::{self, Code};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
-use crate::proxy::receipts::{Change, Delivery, Receipt};
-use crate::proxy::routes::AGE;
+use crate::proxy::receipts::{VisibilityChange, Delivery, Receipt};
+use crate::proxy::routes::CACHE_MAX_AGE;
 use crate::proxy::{Error, catalogue};
 
 pub(in crate::proxy) async fn acknowledge(
     caller: &Caller,
     request: &api::AckMessageRequest,
 ) -> Result<api::AckMessageResponse, Error> {
-    let (shared, topic, group) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
+    let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     require!(!request.entries.is_empty(), BadRequest, "ack message result is empty; the request has no entry");
     require!(request.entries.len() <= BATCH_MAX, BadRequest, "an ack has at most {BATCH_MAX} entries");
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in &request.entries {
-        let done = async {
-            let delivery = returned(caller, topic, group, &entry.receipt_handle, entry.lite_topic()).await?;
-            delivery.receipt.check_time(shared.wall())?;
+        let ack = async {
+            let delivery = take_delivery(caller, topic, group, &entry.receipt_handle, entry.lite_topic()).await?;
+            delivery.receipt.check_not_expired(shared.wall_now())?;
             delivery.acknowledge(shared).await
         };
         entries.push(api::AckMessageResultEntry {
-            status: Some(done.await.map_or_else(|error| error.status(), |()| Code::Ok.into())),
+            status: Some(ack.await.map_or_else(|error| error.status(), |()| Code::Ok.into())),
             message_id: entry.message_id.clone(),
             receipt_handle: entry.receipt_handle.clone(),
         });
     }
-    let status = overall(entries.iter().flat_map(|entry| &entry.status)).map(summarized);
+    let status = overall_status(entries.iter().flat_map(|entry| &entry.status)).map(with_code_prefix);
     Ok(api::AckMessageResponse { status, entries })
 }
 
@@ -39,11 +39,11 @@ pub(in crate::proxy) async fn change_invisible(
     request: &api::ChangeInvisibleDurationRequest,
 ) -> Result<api::ChangeInvisibleDurationResponse, Error> {
     let changed = async {
-        let (shared, topic, group) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
+        let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
         let millis = invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
-        let delivery = returned(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
-        delivery.receipt.check_time(shared.wall())?;
-        delivery.change(shared, Change { millis, suspend: request.suspend(), is_own: false }).await
+        let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
+        delivery.receipt.check_not_expired(shared.wall_now())?;
+        delivery.change_visibility(shared, VisibilityChange { millis, suspend: request.suspend(), is_by_proxy: false }).await
     };
     // Clients go on with the receipt of the response, whatever its status.
     let (status, receipt_handle) = match changed.await {
@@ -57,14 +57,14 @@ pub(in crate::proxy) async fn dead_letter(
     caller: &Caller,
     request: &api::ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<api::ForwardMessageToDeadLetterQueueResponse, Error> {
-    let (topic, group) = (topic_of(&request.topic)?, group_of(&request.group)?);
-    let delivery = returned(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
+    let (topic, group) = (required_topic(&request.topic)?, required_group(&request.group)?);
+    let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
     delivery.dead_letter(caller.shared(), &request.message_id).await?;
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
 
 /// The delivery that a receipt names. Its consumer is done with it, so it is renewed no more.
-async fn returned<'a>(
+async fn take_delivery<'a>(
     caller: &Caller,
     topic: &'a str,
     group: &'a str,
@@ -75,7 +75,7 @@ async fn returned<'a>(
     // An ordinary group may consume a parent topic as a whole, and its clients name the lite topic all the same.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
-        catalogue::group(shared, group, Some(&route), AGE).await?.lite_parent().is_some()
+        catalogue::group(shared, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()
     };
     let delivery = Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt };
     if let Some(session) = shared.sessions.find(caller.id()?) {

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
-use super::{filter, group_of, invisible_millis, lite, no_queue_to_use, popped, topic_of};
+use super::{filter, required_group, invisible_millis, lite, prefixed_no_queue_error, popped, required_topic};
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
@@ -24,20 +24,20 @@ use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
-use crate::proxy::brokers::{command, success};
+use crate::proxy::brokers::{command, ensure_success};
 use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
-use crate::proxy::grpc::{Call, Caller, Failure, Responses, frames};
-use crate::proxy::receipts::{Change, Delivery, Receipt};
-use crate::proxy::routes::{AGE, Master};
-use crate::proxy::session::{self, Presence, Session};
+use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses, frames};
+use crate::proxy::receipts::{VisibilityChange, Delivery, Receipt};
+use crate::proxy::routes::{CACHE_MAX_AGE, Master};
+use crate::proxy::session::{self, StreamGuard, Session};
 use crate::proxy::{Error, Shared, message};
 
 /// A poll ends so long before its client gives up.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long after the end of a poll its answer is waited for. Generous, as messages in an answer that nobody reads stay hidden.
-const POP_PATIENCE: Duration = Duration::from_secs(15);
+const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 
 /// How long a broker may take to say whether it has messages.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,127 +46,127 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_millis(200);
 
 /// Nothing is popped for a connection with so many bytes that it has not read.
-const UNREAD_MAX: usize = 16 << 20;
+const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// Nor for a push consumer that holds so many messages; clients stop at 1,024 by default.
 const LEASES_MAX: usize = 65_536;
 
 /// A request that has passed its checks.
-struct Poll<'a> {
+struct ReceivePoll<'a> {
     caller: &'a Caller,
     session: Arc<Session>,
     topic: Resource,
-    wanted: SubscriptionData,
+    subscription: SubscriptionData,
     group: Arc<Group>,
     master: Master,
     /// The topic's other masters, for a simple consumer. A push consumer has a poll at each master.
-    others: Vec<Master>,
+    other_masters: Vec<Master>,
     is_abandoned: AtomicBool,
     wait: Duration,
     invisible_time: i64,
     batch_size: i32,
     auto_renew: bool,
     attempt_id: Option<String>,
-    _places: [SemaphorePermit<'a>; 2],
+    _permits: [SemaphorePermit<'a>; 2],
 }
 
 /// A broker's response to a pop that found messages.
-type Found<'a> = (&'a Master, Command);
+type PopResult<'a> = (&'a Master, Command);
 
-type Taken<'a> = (RecordView<'a>, Delivery<'a>);
+type PoppedDelivery<'a> = (RecordView<'a>, Delivery<'a>);
 
-pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, Failure> {
-    let (request, shared) = (requests.one().await?, caller.shared());
+pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, GrpcFailure> {
+    let (request, shared) = (requests.single().await?, caller.shared());
     // What comes before and after the wait is boxed, so that a poll that waits is small.
-    let poll = match Box::pin(Poll::check(caller, request)).await {
+    let poll = match Box::pin(ReceivePoll::validate(caller, request)).await {
         Ok(poll) => poll,
-        Err(error) => return refuse(shared, responses, error).await,
+        Err(error) => return respond_with_error(shared, responses, error).await,
     };
-    let presence = poll.session.open_stream();
+    let stream_guard = poll.session.open_stream();
     let mut pop = pin!(poll.pop());
-    let rest: BoxFuture<'_, _> = tokio::select! {
+    let completion: BoxFuture<'_, _> = tokio::select! {
         biased;
         answer = &mut pop => Box::pin(poll.deliver(answer, responses)),
-        () = responses.cancelled() => Box::pin(poll.abandon(pop, presence, responses)),
-        () = shared.env.tasks.cancelled() => Box::pin(poll.abandon(pop, presence, responses)),
+        () = responses.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses)),
+        () = shared.env.tasks.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses)),
     };
-    rest.await
+    completion.await
 }
 
-impl<'a> Poll<'a> {
-    async fn check(caller: &'a Caller, request: ReceiveMessageRequest) -> Result<Box<Poll<'a>>, Error> {
+impl<'a> ReceivePoll<'a> {
+    async fn validate(caller: &'a Caller, request: ReceiveMessageRequest) -> Result<Box<ReceivePoll<'a>>, Error> {
         let (shared, session) = (caller.shared(), caller.session()?);
         let queue = request.message_queue.as_ref();
         let resource = queue.and_then(|queue| queue.topic.clone());
-        let (topic, group_name) = (topic_of(&resource)?, group_of(&request.group)?);
-        let wanted = filter::subscription(topic, request.filter_expression.as_ref(), shared.wall())?;
-        filter::yield_after(request.filter_expression.as_ref()).await;
-        let asked = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
-        let asked = (!request.auto_renew).then(asked).transpose()?;
+        let (topic, group_name) = (required_topic(&resource)?, required_group(&request.group)?);
+        let subscription = filter::to_subscription(topic, request.filter_expression.as_ref(), shared.wall_now())?;
+        filter::yield_if_long(request.filter_expression.as_ref()).await;
+        let requested = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
+        let requested = (!request.auto_renew).then(requested).transpose()?;
         require!(request.batch_size > 0, BadRequest, "the batch size is {}", request.batch_size);
-        let places = places(caller)?;
+        let permits = acquire_permits(caller)?;
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
-        let mut master = route.to_read(broker).ok_or_else(|| no_queue_to_use(shared, topic, "readable"))?;
-        let group = catalogue::group(shared, group_name, Some(&route), AGE).await?;
+        let mut master = route.readable_master(broker).ok_or_else(|| prefixed_no_queue_error(shared, topic, "readable"))?;
+        let group = catalogue::group(shared, group_name, Some(&route), CACHE_MAX_AGE).await?;
         let is_lite = group.lite_parent().is_some();
         if is_lite {
-            lite::check_parent(&group, topic)?;
+            lite::check_parent_topic(&group, topic)?;
         }
         check_leases(caller, &session, is_lite).await?;
         require!(
-            caller.peer.responses.held() < UNREAD_MAX,
+            caller.peer.responses.held() < UNREAD_BYTES_MAX,
             TooManyRequests,
             "flow limit; the client has not read the messages that it got"
         );
-        session.observe(Some(group_name), is_lite, &wanted);
+        session.observe_topic(Some(group_name), is_lite, &subscription);
         let mut wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
         if is_lite && !request.auto_renew {
             // Such clients always name the first broker, and their lite topics may be on any.
             let brokers = route.readable().count();
-            master = route.readable().nth(session.next_turn() % brokers).map_or(master, |share| &share.master);
+            master = route.readable().nth(session.next_round_robin() % brokers).map_or(master, |broker_queues| &broker_queues.master);
             wait /= brokers as u32;
         }
-        let others = route.readable().map(|share| &share.master).filter(|other| other.name != master.name);
+        let others = route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
-        let invisible_time = asked.unwrap_or(group.consume_millis());
+        let invisible_time = requested.unwrap_or(group.consume_timeout_millis());
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
         let ReceiveMessageRequest { batch_size, auto_renew, attempt_id, .. } = request;
-        Ok(Box::new(Poll {
+        Ok(Box::new(ReceivePoll {
             caller,
             batch_size,
             auto_renew,
             attempt_id,
             session,
             topic,
-            wanted,
+            subscription,
             group,
             master,
-            others,
+            other_masters: others,
             is_abandoned: AtomicBool::new(false),
             wait,
             invisible_time,
-            _places: places,
+            _permits: permits,
         }))
     }
 
-    async fn pop(&self) -> Result<Found<'_>, Error> {
-        match self.others.is_empty() {
+    async fn pop(&self) -> Result<PopResult<'_>, Error> {
+        match self.other_masters.is_empty() {
             true => self.pop_at(&self.master, self.wait).await,
             false => Box::pin(self.pop_anywhere()).await,
         }
     }
 
     /// Waits at the master that the client named only when no master has a message now.
-    async fn pop_anywhere(&self) -> Result<Found<'_>, Error> {
+    async fn pop_anywhere(&self) -> Result<PopResult<'_>, Error> {
         let shared = self.caller.shared();
-        let until = shared.steady() + self.wait;
+        let until = shared.monotonic_now() + self.wait;
         let failure = match self.pop_at(&self.master, Duration::ZERO).await {
             Err(failure) if !self.is_abandoned.load(Relaxed) => failure,
             outcome => return outcome,
         };
-        let mut probes: FuturesUnordered<_> = self.others.iter().map(|master| self.probe(master)).collect();
+        let mut probes: FuturesUnordered<_> = self.other_masters.iter().map(|master| self.probe(master)).collect();
         while let Some(probed) = probes.next().await {
             if let Some(master) = probed
                 && let Ok(found) = self.pop_at(master, Duration::ZERO).await
@@ -174,8 +174,8 @@ impl<'a> Poll<'a> {
                 return Ok(found);
             }
         }
-        match until.saturating_sub(shared.steady()) {
-            left if failure.code() == Code::MessageNotFound && !left.is_zero() => self.pop_at(&self.master, left).await,
+        match until.saturating_sub(shared.monotonic_now()) {
+            time_left if failure.code() == Code::MessageNotFound && !time_left.is_zero() => self.pop_at(&self.master, time_left).await,
             _ => Err(failure),
         }
     }
@@ -187,25 +187,25 @@ impl<'a> Poll<'a> {
             topic: &self.topic.name,
             queue_id: QueueId(-1),
             order: self.group.0.consume_message_orderly,
-            exp_type: Some(&self.wanted.expression_type),
-            exp: Some(&self.wanted.sub_string),
+            exp_type: Some(&self.subscription.expression_type),
+            exp: Some(&self.subscription.sub_string),
             ..NotificationRequest::default()
         };
-        let question = command(request::NOTIFICATION, |ext| header.encode(ext));
-        let call = self.session.call(self.caller.shared(), master, question, PROBE_TIMEOUT);
+        let request = command(request::NOTIFICATION, |ext| header.encode(ext));
+        let call = self.session.call(self.caller.shared(), master, request, PROBE_TIMEOUT);
         // The call's own timeout does not cover connecting.
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
-        NotificationResponse::decode(&answer.ext).ok()?.has_msg.then_some(master)
+        let response = tokio::time::timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
+        NotificationResponse::decode(&response.ext).ok()?.has_msg.then_some(master)
     }
 
-    async fn pop_at<'m>(&self, master: &'m Master, wait: Duration) -> Result<Found<'m>, Error> {
+    async fn pop_at<'m>(&self, master: &'m Master, wait: Duration) -> Result<PopResult<'m>, Error> {
         if self.is_abandoned.load(Relaxed) {
-            return Err(nothing());
+            return Err(no_new_message());
         }
         let link = self.session.link(self.caller.shared(), master).await?;
-        let explained = |error| match error {
-            error if is_late(&error) => error,
-            Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
+        let map_error = |error| match error {
+            error if is_late_pop(&error) => error,
+            Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => no_new_message(),
             _ if self.session.has_ended() => {
                 let id = self.caller.id().unwrap_or_default();
                 Error::Refused(
@@ -217,14 +217,14 @@ impl<'a> Poll<'a> {
         };
         // Zero is now by the broker's clock, except in a lite pop at Java's broker.
         let omits_time = wait.is_zero() && self.group.lite_parent().is_none();
-        let mut born_time = if omits_time { 0 } else { self.caller.shared().wall().0 };
+        let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
-            let call = link.begin_call(self.question(wait, born_time)?, wait + POP_PATIENCE);
-            let call = call.map_err(Error::from).map_err(explained)?;
-            match call.await.map_err(Error::from).and_then(success) {
+            let call = link.begin_call(self.pop_request(wait, born_time)?, wait + POP_RESPONSE_GRACE);
+            let call = call.map_err(Error::from).map_err(map_error)?;
+            match call.await.map_err(Error::from).and_then(ensure_success) {
                 // The client still waits, so it is the Proxy's clock that is behind the broker's.
-                Err(error) if is_late(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => born_time = 0,
-                answer => return Ok((master, answer.map_err(explained)?)),
+                Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => born_time = 0,
+                response => return Ok((master, response.map_err(map_error)?)),
             }
         }
     }
@@ -236,7 +236,7 @@ impl<'a> Poll<'a> {
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
     }
 
-    fn question(&self, wait: Duration, born_time: i64) -> Result<Command, Error> {
+    fn pop_request(&self, wait: Duration, born_time: i64) -> Result<Command, Error> {
         let pop = PopRequest {
             consumer_group: &self.group.0.group_name,
             topic: &self.topic.name,
@@ -246,12 +246,12 @@ impl<'a> Poll<'a> {
             poll_time: millis(wait),
             born_time,
             init_mode: init_mode::MAX,
-            exp_type: Some(&self.wanted.expression_type),
-            exp: Some(&self.wanted.sub_string),
+            exp_type: Some(&self.subscription.expression_type),
+            exp: Some(&self.subscription.sub_string),
             order: self.group.0.consume_message_orderly,
             attempt_id: self.attempt_id.as_deref().filter(|id| !id.is_empty()),
         };
-        let mut question = if self.group.lite_parent().is_some() {
+        let mut request = if self.group.lite_parent().is_some() {
             let PopRequest { consumer_group, topic, invisible_time, poll_time, born_time, attempt_id, .. } = pop;
             let (client_id, max_msg_num) = (self.caller.id()?, pop.max_msg_nums);
             let lite = PopLiteRequest {
@@ -268,82 +268,82 @@ impl<'a> Poll<'a> {
         } else {
             command(request::POP_MESSAGE, |ext| pop.encode(ext))
         };
-        LeaseTime { lease_time: self.lease_time() }.encode(&mut question.ext);
-        Ok(question)
+        LeaseTime { lease_time: self.lease_time() }.encode(&mut request.ext);
+        Ok(request)
     }
 
-    fn taken<'t>(&'t self, (master, answer): &Found<'t>, body: &'t [u8]) -> Result<Vec<Taken<'t>>, Error> {
+    fn decode_deliveries<'t>(&'t self, (master, response): &PopResult<'t>, body: &'t [u8]) -> Result<Vec<PoppedDelivery<'t>>, Error> {
         let is_lite = self.group.lite_parent().is_some();
-        let read = if is_lite { popped::of_lite_topics } else { popped::of_queues };
-        let taken = read(&answer.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
+        let read = if is_lite { popped::decode_lite_pop } else { popped::decode_pop };
+        let deliveries = read(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
-            let receipt = Receipt { handle, place: record.physical_offset, is_renewed };
+            let receipt = Receipt { handle, physical_offset: record.physical_offset, is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
             (record, Delivery { group: &self.group.0.group_name, topic: &self.topic.name, lite_topic, receipt })
         });
-        Ok(taken.collect())
+        Ok(deliveries.collect())
     }
 
     /// The client has cancelled the call, or the Proxy stops. The broker still has the poll, and may hide messages for it.
     async fn abandon<'p>(
         &'p self,
-        mut pop: impl Future<Output = Result<Found<'p>, Error>> + Unpin,
-        presence: Presence<'_>,
+        mut pop: impl Future<Output = Result<PopResult<'p>, Error>> + Unpin,
+        stream_guard: StreamGuard<'_>,
         responses: &mut Responses,
-    ) -> Result<Code, Failure> {
+    ) -> Result<Code, GrpcFailure> {
         self.is_abandoned.store(true, Relaxed);
         let shared = self.caller.shared();
         let outcome = match shared.env.tasks.is_cancelled() {
-            true => refuse(shared, responses, nothing()).await,
-            false => Err(Failure::Cancelled),
+            true => respond_with_error(shared, responses, no_new_message()).await,
+            false => Err(GrpcFailure::Cancelled),
         };
         responses.end(outcome.as_ref().err());
-        let early = tokio::time::timeout(LINGER, &mut pop).await;
-        presence.break_off();
-        let answer = match early {
-            Ok(answer) => answer,
+        let early_result = tokio::time::timeout(LINGER, &mut pop).await;
+        stream_guard.abort();
+        let response = match early_result {
+            Ok(response) => response,
             Err(_) => pop.await,
         };
-        if let Ok(answer) = answer {
-            let body = answer.1.body.to_bytes();
-            self.give_back(&self.taken(&answer, &body)?).await;
+        if let Ok(response) = response {
+            let body = response.1.body.to_bytes();
+            self.release_messages(&self.decode_deliveries(&response, &body)?).await;
         }
         outcome
     }
 
-    async fn deliver(&self, answer: Result<Found<'_>, Error>, responses: &mut Responses) -> Result<Code, Failure> {
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) => return refuse(self.caller.shared(), responses, error).await,
+    async fn deliver(&self, response: Result<PopResult<'_>, Error>, responses: &mut Responses) -> Result<Code, GrpcFailure> {
+        let response = match response {
+            Ok(response) => response,
+            Err(error) => return respond_with_error(self.caller.shared(), responses, error).await,
         };
-        let (shared, body) = (self.caller.shared(), answer.1.body.to_bytes());
-        let taken = match self.taken(&answer, &body) {
-            Ok(taken) => self.sift(taken).await,
-            Err(error) => return refuse(shared, responses, error).await,
+        let (shared, body) = (self.caller.shared(), response.1.body.to_bytes());
+        let deliveries = match self.decode_deliveries(&response, &body) {
+            Ok(deliveries) => self.filter_deliverable(deliveries).await,
+            Err(error) => return respond_with_error(shared, responses, error).await,
         };
-        let (count, written) = self.encode(&taken, &body);
-        let (fitting, others) = taken.split_at(count);
-        self.give_back(others).await;
+        let (count, written) = self.encode(&deliveries, &body);
+        let (fitting, others) = deliveries.split_at(count);
+        self.release_messages(others).await;
         let outcome = match written {
             Ok(frames) => responses.write(frames).await.map(|()| Code::Ok),
-            Err(error) => refuse(shared, responses, error).await,
+            Err(error) => respond_with_error(shared, responses, error).await,
         };
         if outcome.is_err() {
-            self.give_back(fitting).await;
+            self.release_messages(fitting).await;
         }
         outcome
     }
 
     /// Deals with the messages that the consumer is not to see, and returns the others.
-    async fn sift<'t>(&self, taken: Vec<Taken<'t>>) -> Vec<Taken<'t>> {
-        let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(taken.len()));
+    async fn filter_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
+        let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
         // A dead letter keeps the attempts that it has used up, so they say nothing about the group that reads it.
         let limits_attempts = !topic_name::is_dlq(&self.topic.name);
-        for (record, delivery) in taken {
-            if !filter::has_wanted_tag(&self.wanted, &record) {
-                comes_again(delivery.acknowledge(shared).await.err());
-            } else if limits_attempts && record.reconsume_times >= self.group.attempts() {
-                comes_again(delivery.dead_letter(shared, &message::id_of(&record)).await.err());
+        for (record, delivery) in deliveries {
+            if !filter::matches_tags(&self.subscription, &record) {
+                log_if_failed(delivery.acknowledge(shared).await.err());
+            } else if limits_attempts && record.reconsume_times >= self.group.max_attempts() {
+                log_if_failed(delivery.dead_letter(shared, &message::message_id(&record)).await.err());
             } else {
                 kept.push((record, delivery));
             }
@@ -352,37 +352,37 @@ impl<'a> Poll<'a> {
     }
 
     /// How many of the messages the connection has room for, and all responses of the call if that is any.
-    fn encode(&self, taken: &[Taken<'_>], body: &Bytes) -> (usize, Result<Bytes, Error>) {
+    fn encode(&self, deliveries: &[PoppedDelivery<'_>], body: &Bytes) -> (usize, Result<Bytes, Error>) {
         let shared = self.caller.shared();
         let (mut out, mut charge) =
-            (Vec::with_capacity(body.len() + 256 * taken.len()), self.caller.peer.responses.charge());
-        append(Content::Status(Code::Ok.into()), &mut out);
-        let (mut count, mut why_none) = (0, None);
-        for (record, delivery) in taken {
-            let mut message = message::delivered(record, body, self.topic.clone(), self.caller.language);
+            (Vec::with_capacity(body.len() + 256 * deliveries.len()), self.caller.peer.responses.charge());
+        append_response(Content::Status(Code::Ok.into()), &mut out);
+        let (mut count, mut budget_error) = (0, None);
+        for (record, delivery) in deliveries {
+            let mut message = message::to_grpc_message(record, body, self.topic.clone(), self.caller.language);
             let system = message.system_properties.get_or_insert_default();
             system.receipt_handle = Some(delivery.receipt.text());
-            system.invisible_duration = Some(api::Duration::of_millis(delivery.receipt.handle.invisible_time));
+            system.invisible_duration = Some(api::Duration::from_millis(delivery.receipt.handle.invisible_time));
             if let Err(error) = charge.grow(record.bytes.len().max(message.body.len())) {
-                why_none = Some(error);
+                budget_error = Some(error);
                 break;
             }
-            if self.auto_renew && !self.session.lease(delivery, self.caller.peer.remote, shared.steady()) {
+            if self.auto_renew && !self.session.lease(delivery, self.caller.peer.remote, shared.monotonic_now()) {
                 break;
             }
-            append(Content::Message(message), &mut out);
+            append_response(Content::Message(message), &mut out);
             count += 1;
         }
-        append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
+        append_response(Content::DeliveryTimestamp(shared.wall_now().into()), &mut out);
         let no_match =
             || Error::refused(Code::MessageNotFound, "no match message; the broker had none for this consumer");
-        (count, if count > 0 { Ok(charge.attach(out)) } else { Err(why_none.unwrap_or_else(no_match)) })
+        (count, if count > 0 { Ok(charge.attach(out)) } else { Err(budget_error.unwrap_or_else(no_match)) })
     }
 
-    async fn give_back(&self, taken: &[Taken<'_>]) {
-        for (_, delivery) in taken {
+    async fn release_messages(&self, deliveries: &[PoppedDelivery<'_>]) {
+        for (_, delivery) in deliveries {
             self.session.release(delivery);
-            comes_again(delivery.change(self.caller.shared(), Change::GIVE_BACK).await.err());
+            log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
         }
     }
 }
@@ -391,7 +391,7 @@ impl<'a> Poll<'a> {
 async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
     let shared = caller.shared();
     let check = || {
-        let held = session.leased();
+        let held = session.lease_count();
         require!(
             !is_lite || held <= shared.options.lite_unacknowledged,
             Forbidden,
@@ -408,12 +408,12 @@ async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) ->
     if check().is_ok() {
         return Ok(());
     }
-    session::forget_finished(shared, session).await;
+    session::drop_finished_leases(shared, session).await;
     check()
 }
 
 /// One among the polls of the connection, and one among all.
-fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
+fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     Ok([
         caller.peer.long_polls.try_acquire().map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
         caller.shared().long_polls.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
@@ -421,41 +421,41 @@ fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
 }
 
 /// How long the broker is to hold the poll. The configured minimum applies only if the deadline leaves room for it.
-fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>) -> Result<Duration, Error> {
-    let left = left.unwrap_or(Duration::MAX);
+fn wait(options: &Options, requested: Option<api::Duration>, time_left: Option<Duration>) -> Result<Duration, Error> {
+    let time_left = time_left.unwrap_or(Duration::MAX);
     require!(
-        !left.is_zero(),
+        !time_left.is_zero(),
         IllegalPollingTime,
         "The deadline time remaining is not enough for polling, please check network condition; the deadline has passed"
     );
-    let longest = left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
+    let longest = time_left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
     let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
-    let asked = asked.map_or(longest, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));
-    Ok(asked.clamp(shortest, longest))
+    let requested = requested.map_or(longest, |requested| Duration::from_millis(requested.millis().max(0).unsigned_abs()));
+    Ok(requested.clamp(shortest, longest))
 }
 
 /// Whether a broker has refused a pop because its poll time was over, and not because there are no messages.
-fn is_late(error: &Error) -> bool {
+fn is_late_pop(error: &Error) -> bool {
     matches!(error, Error::Broker { code: response::POLLING_TIMEOUT, remark } if remark.contains(LATE_POP_REMARK))
 }
 
-fn nothing() -> Error {
+fn no_new_message() -> Error {
     Error::refused(Code::MessageNotFound, "no new message")
 }
 
-fn comes_again(failure: Option<Error>) {
+fn log_if_failed(failure: Option<Error>) {
     if let Some(error) = failure {
         tracing::debug!(%error, "a message that no consumer has got stays hidden for its time");
     }
 }
 
-fn append(content: Content, out: &mut Vec<u8>) {
-    frames::append(&ReceiveMessageResponse { content: Some(content) }, out);
+fn append_response(content: Content, out: &mut Vec<u8>) {
+    frames::append_frame(&ReceiveMessageResponse { content: Some(content) }, out);
 }
 
-async fn refuse(shared: &Shared, responses: &mut Responses, error: Error) -> Result<Code, Failure> {
+async fn respond_with_error(shared: &Shared, responses: &mut Responses, error: Error) -> Result<Code, GrpcFailure> {
     let mut out = Vec::new();
-    append(Content::Status(error.status()), &mut out);
-    append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
+    append_response(Content::Status(error.status()), &mut out);
+    append_response(Content::DeliveryTimestamp(shared.wall_now().into()), &mut out);
     responses.write(out.into()).await.map(|()| error.code())
 }

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{NAME_MAX, group_of, no_queue, topic_of};
+use super::{NAME_BYTES_MAX, required_group, no_queue_error, required_topic};
 use crate::proxy::api::{
     self, Address, AddressScheme, Assignment, Broker, Endpoints, MessageQueue, Permission, Resource,
 };
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
-use crate::proxy::routes::{AGE, Share};
+use crate::proxy::routes::{CACHE_MAX_AGE, BrokerQueues};
 use crate::proxy::{Error, catalogue};
 
 /// Addresses of an access point.
@@ -20,20 +20,20 @@ pub(in crate::proxy) async fn route(
     caller: &Caller,
     request: &api::QueryRouteRequest,
 ) -> Result<api::QueryRouteResponse, Error> {
-    let (shared, topic) = (caller.shared(), topic_of(&request.topic)?);
+    let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let endpoints = endpoints(caller, request.endpoints.as_ref())?;
-    let route = match shared.routes.topic_within(topic, Duration::ZERO).await {
+    let route = match shared.routes.topic_with_max_age(topic, Duration::ZERO).await {
         Err(Error::NoRoute(_)) if shared.options.creates_topics => catalogue::create_topic(shared, topic).await?,
-        known => known?,
+        result => result?,
     };
-    if route.shares.is_empty() {
-        return Err(no_queue(shared, topic, "readable or writable"));
+    if route.brokers.is_empty() {
+        return Err(no_queue_error(shared, topic, "readable or writable"));
     }
-    let types = catalogue::types(shared, topic, &route, Duration::ZERO).await?;
-    let queues = route.shares.iter().flat_map(|share| {
-        (0..share.readable.max(share.writable).max(1)).map(|id| MessageQueue {
+    let types = catalogue::message_types(shared, topic, &route, Duration::ZERO).await?;
+    let queues = route.brokers.iter().flat_map(|broker_queues| {
+        (0..broker_queues.readable.max(broker_queues.writable).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),
-            ..queue(&request.topic, share, Some(id), &endpoints)
+            ..queue(&request.topic, broker_queues, Some(id), &endpoints)
         })
     });
     Ok(api::QueryRouteResponse { status: None, message_queues: queues.collect() })
@@ -44,26 +44,26 @@ pub(in crate::proxy) async fn assignment(
     caller: &Caller,
     request: &api::QueryAssignmentRequest,
 ) -> Result<api::QueryAssignmentResponse, Error> {
-    let (shared, topic, group) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
+    let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     let endpoints = endpoints(caller, request.endpoints.as_ref())?;
     let route = shared.routes.topic(topic).await?;
     if route.readable().next().is_none() {
-        return Err(no_queue(shared, topic, "readable"));
+        return Err(no_queue_error(shared, topic, "readable"));
     }
-    let group = catalogue::group(shared, group, Some(&route), AGE).await?;
+    let group = catalogue::group(shared, group, Some(&route), CACHE_MAX_AGE).await?;
     let by_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
-    let assignments = route.readable().flat_map(|share| {
-        let ids = 0..if by_queue { share.readable } else { 1 };
+    let assignments = route.readable().flat_map(|broker_queues| {
+        let ids = 0..if by_queue { broker_queues.readable } else { 1 };
         ids.map(|id| Assignment {
-            message_queue: Some(queue(&request.topic, share, by_queue.then_some(id), &endpoints)),
+            message_queue: Some(queue(&request.topic, broker_queues, by_queue.then_some(id), &endpoints)),
         })
     });
     Ok(api::QueryAssignmentResponse { status: None, assignments: assignments.collect() })
 }
 
 /// One queue of a broker, or without `id` all of them.
-fn queue(topic: &Option<Resource>, share: &Share, id: Option<u16>, endpoints: &Endpoints) -> MessageQueue {
-    let permission = match [share.readable, share.writable].map(|queues| id.unwrap_or(0) < queues) {
+fn queue(topic: &Option<Resource>, broker_queues: &BrokerQueues, id: Option<u16>, endpoints: &Endpoints) -> MessageQueue {
+    let permission = match [broker_queues.readable, broker_queues.writable].map(|queues| id.unwrap_or(0) < queues) {
         [true, true] => Permission::ReadWrite,
         [true, false] => Permission::Read,
         [false, true] => Permission::Write,
@@ -73,33 +73,33 @@ fn queue(topic: &Option<Resource>, share: &Share, id: Option<u16>, endpoints: &E
         topic: topic.clone(),
         id: id.map_or(-1, i32::from),
         permission: permission.into(),
-        broker: Some(Broker { name: share.master.name.to_string(), id: 0, endpoints: Some(endpoints.clone()) }),
+        broker: Some(Broker { name: broker_queues.master.name.to_string(), id: 0, endpoints: Some(endpoints.clone()) }),
         accept_message_types: Vec::new(),
     }
 }
 
 /// The advertised address, else the client's access point, else where its call arrived. A list stays whole: clients turn to its next address at
 /// once, but ask for a new route only after 30 s, or never.
-fn endpoints(caller: &Caller, used: Option<&Endpoints>) -> Result<Endpoints, Error> {
+fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
-    if let Some(advertised) = endpoints_at(&shared.options.advertised) {
+    if let Some(advertised) = parse_endpoints(&shared.options.advertised) {
         return Ok(advertised);
     }
-    let mut endpoints = used
-        .filter(|used| !used.addresses.is_empty())
+    let mut endpoints = client_endpoints
+        .filter(|client_endpoints| !client_endpoints.addresses.is_empty())
         .cloned()
-        .or_else(|| endpoints_at(&caller.peer.local.to_string()))
+        .or_else(|| parse_endpoints(&caller.peer.local.to_string()))
         .unwrap_or_default();
     let fits = endpoints.addresses.len() <= ADDRESSES_MAX
-        && endpoints.addresses.iter().all(|address| address.host.len() <= NAME_MAX);
-    require!(fits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_MAX} bytes");
+        && endpoints.addresses.iter().all(|address| address.host.len() <= NAME_BYTES_MAX);
+    require!(fits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes");
     if !shared.options.repeats_port {
         endpoints.addresses.iter_mut().for_each(|address| address.port = shared.grpc_address.port().into());
     }
     Ok(endpoints)
 }
 
-fn endpoints_at(address: &str) -> Option<Endpoints> {
+fn parse_endpoints(address: &str) -> Option<Endpoints> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_matches(['[', ']']);
     let scheme = match host.parse() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{checked_topic, filter, group_of, lite, topic_of};
+use super::{checked_topic, filter, required_group, lite, required_topic};
 use crate::protocol::body::group::GroupRetryPolicyType;
 use crate::proxy::api::retry_policy::Strategy;
 use crate::proxy::api::settings::PubSub;
@@ -12,27 +12,27 @@ use crate::proxy::api::{
 };
 use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
-use crate::proxy::session::Interest;
+use crate::proxy::session::ClientProfile;
 use crate::proxy::{Error, Shared};
 
 /// The pauses between attempts of a group that names none.
-const RETRY_SECONDS: [i64; 18] =
+const DEFAULT_RETRY_SECONDS: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
 
 /// Bytes of the settings of one client; decoded they take many times as much.
-const SETTINGS_MAX: usize = 128 * 1024;
+const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 
 /// Fills in the server's part, and returns what the client's part says.
-pub(super) async fn complete(shared: &Shared, settings: &mut Settings) -> Result<Interest, Error> {
+pub(super) async fn complete_settings(shared: &Shared, settings: &mut Settings) -> Result<ClientProfile, Error> {
     require!(
-        prost::Message::encoded_len(settings) <= SETTINGS_MAX,
+        prost::Message::encoded_len(settings) <= SETTINGS_BYTES_MAX,
         PayloadTooLarge,
-        "settings have at most {SETTINGS_MAX} bytes"
+        "settings have at most {SETTINGS_BYTES_MAX} bytes"
     );
     let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
-    let (interest, policy) = match &mut settings.pub_sub {
-        Some(PubSub::Publishing(publishing)) => of_producer(shared, publishing)?,
-        Some(PubSub::Subscription(subscription)) => of_consumer(shared, subscription, is_lite).await?,
+    let (profile, policy) = match &mut settings.pub_sub {
+        Some(PubSub::Publishing(publishing)) => complete_producer(shared, publishing)?,
+        Some(PubSub::Subscription(subscription)) => complete_consumer(shared, subscription, is_lite).await?,
         None => {
             let reason = "there is no publishing or subscription data in settings; a client must send one of them";
             return Err(Error::refused(Code::UnrecognizedClientType, reason));
@@ -41,37 +41,37 @@ pub(super) async fn complete(shared: &Shared, settings: &mut Settings) -> Result
     settings.backoff_policy = Some(policy);
     // Some clients fail without it.
     settings.metric = Some(Metric { on: false, endpoints: None });
-    Ok(interest)
+    Ok(profile)
 }
 
-fn of_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(Interest, RetryPolicy), Error> {
+fn complete_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(ClientProfile, RetryPolicy), Error> {
     let options = &shared.options;
     publishing.max_body_size = i32::try_from(options.body_bytes).unwrap_or(i32::MAX);
     publishing.validate_message_type = options.checks_message_type;
-    let topics = publishing.topics.iter().map(|topic| filter::subscription(checked_topic(topic)?, None, shared.wall()));
-    let interest = Interest { group: None, is_lite: false, topics: topics.collect::<Result<_, _>>()? };
+    let topics = publishing.topics.iter().map(|topic| filter::to_subscription(checked_topic(topic)?, None, shared.wall_now()));
+    let profile = ClientProfile { group: None, is_lite: false, topics: topics.collect::<Result<_, _>>()? };
     let backoff = ExponentialBackoff {
         initial: Some(options.backoff_initial.into()),
         max: Some(options.backoff_max.into()),
         multiplier: options.backoff_multiplier.into(),
     };
     Ok((
-        interest,
+        profile,
         RetryPolicy { max_attempts: options.send_attempts, strategy: Some(Strategy::ExponentialBackoff(backoff)) },
     ))
 }
 
-async fn of_consumer(
+async fn complete_consumer(
     shared: &Shared,
     subscription: &mut Subscription,
     is_lite: bool,
-) -> Result<(Interest, RetryPolicy), Error> {
-    let (options, name) = (&shared.options, group_of(&subscription.group)?.to_owned());
+) -> Result<(ClientProfile, RetryPolicy), Error> {
+    let (options, name) = (&shared.options, required_group(&subscription.group)?.to_owned());
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
         // A wrong filter is refused where it is used: some clients wait for their settings for ever.
-        topics.extend(filter::subscription(topic_of(&entry.topic)?, entry.expression.as_ref(), shared.wall()).ok());
-        filter::yield_after(entry.expression.as_ref()).await;
+        topics.extend(filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok());
+        filter::yield_if_long(entry.expression.as_ref()).await;
     }
     let route = match topics.first() {
         Some(first) => shared.routes.topic(&first.topic).await.ok(),
@@ -86,32 +86,32 @@ async fn of_consumer(
         if is_lite { "regular group cannot use" } else { "lite group must use" }
     );
     if is_lite {
-        topics.iter().try_for_each(|wanted| lite::check_parent(&group, &wanted.topic))?;
+        topics.iter().try_for_each(|topic_subscription| lite::check_parent_topic(&group, &topic_subscription.topic))?;
     }
     subscription.fifo = Some(group.0.consume_message_orderly);
     subscription.receive_batch_size = Some(options.batch_size);
     subscription.long_polling_timeout = Some(options.poll_max.into());
     subscription.lite_subscription_quota = Some(group.lite_quota());
     subscription.max_lite_topic_size = i32::try_from(options.lite_topic_bytes).ok();
-    Ok((Interest { group: Some(name), is_lite, topics }, retry_policy(&group)))
+    Ok((ClientProfile { group: Some(name), is_lite, topics }, retry_policy(&group)))
 }
 
 fn retry_policy(group: &Group) -> RetryPolicy {
-    let (policy, time) = (group.0.group_retry_policy.clone(), api::Duration::of_millis);
+    let (policy, time) = (group.0.group_retry_policy.clone(), api::Duration::from_millis);
     let strategy = match policy.kind {
         GroupRetryPolicyType::Exponential => {
-            let given = policy.exponential_retry_policy.unwrap_or_default();
+            let configured = policy.exponential_retry_policy.unwrap_or_default();
             Strategy::ExponentialBackoff(ExponentialBackoff {
-                initial: Some(time(given.initial)),
-                max: Some(time(given.max)),
-                multiplier: given.multiplier as f32,
+                initial: Some(time(configured.initial)),
+                max: Some(time(configured.max)),
+                multiplier: configured.multiplier as f32,
             })
         }
         GroupRetryPolicyType::Customized => {
-            let given = policy.customized_retry_policy.map(|given| given.next).filter(|next| !next.is_empty());
-            let pauses = given.unwrap_or_else(|| RETRY_SECONDS.map(|seconds| seconds * 1_000).into());
-            Strategy::CustomizedBackoff(CustomizedBackoff { next: pauses.into_iter().map(time).collect() })
+            let configured = policy.customized_retry_policy.map(|configured| configured.next).filter(|next| !next.is_empty());
+            let delays = configured.unwrap_or_else(|| DEFAULT_RETRY_SECONDS.map(|seconds| seconds * 1_000).into());
+            Strategy::CustomizedBackoff(CustomizedBackoff { next: delays.into_iter().map(time).collect() })
         }
     };
-    RetryPolicy { max_attempts: group.attempts(), strategy: Some(strategy) }
+    RetryPolicy { max_attempts: group.max_attempts(), strategy: Some(strategy) }
 }

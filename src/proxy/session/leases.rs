@@ -11,13 +11,13 @@ use crate::proxy::Error;
 use crate::proxy::receipts::{Delivery, Receipt};
 
 /// A record: its broker and its place. A second delivery of it takes the place of the first.
-type Key = (String, PhysicalOffset);
+type LeaseKey = (String, PhysicalOffset);
 
 /// How long a response may take to reach its client. One that is younger when a connection breaks may be lost.
-const TRANSIT_MAX: Duration = Duration::from_secs(2);
+const TRANSIT_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Leases(HashMap<Key, Lease>);
+pub(super) struct Leases(HashMap<LeaseKey, Lease>);
 
 #[derive(Clone)]
 pub(super) struct Lease {
@@ -30,12 +30,12 @@ pub(super) struct Lease {
     /// A renewal is on its way.
     is_pending: bool,
     /// The peer of the connection that carried the message.
-    carrier: SocketAddr,
+    delivered_via: SocketAddr,
     /// The consumer may never have received it. Renewals would then keep it from everybody.
     may_be_lost: bool,
-    began: Duration,
+    started_at: Duration,
     /// When the broker shows the message again.
-    ends: Duration,
+    expires_at: Duration,
 }
 
 impl Lease {
@@ -44,8 +44,8 @@ impl Lease {
     }
 
     /// Whether it was given out less than `longest` ago, and can be renewed.
-    pub(super) fn is_renewable_at(&self, now: Duration, longest: Duration) -> bool {
-        self.is_renewable() && now < self.began + longest
+    pub(super) fn is_renewable_at(&self, now: Duration, max_age: Duration) -> bool {
+        self.is_renewable() && now < self.started_at + max_age
     }
 
     pub(super) fn delivery(&self) -> Result<Delivery<'_>, Error> {
@@ -59,7 +59,7 @@ impl Leases {
         self.0.len()
     }
 
-    pub(super) fn add(&mut self, delivery: &Delivery<'_>, carrier: SocketAddr, now: Duration) {
+    pub(super) fn add(&mut self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) {
         let receipt = &delivery.receipt;
         let lease = Lease {
             group: delivery.group.to_owned(),
@@ -68,10 +68,10 @@ impl Leases {
             receipt: receipt.to_string(),
             is_renewed: receipt.is_renewed,
             is_pending: false,
-            carrier,
+            delivered_via,
             may_be_lost: false,
-            began: now,
-            ends: now + Duration::from_millis(receipt.handle.invisible_time.unsigned_abs()),
+            started_at: now,
+            expires_at: now + Duration::from_millis(receipt.handle.invisible_time.unsigned_abs()),
         };
         self.0.insert(key(receipt), lease);
     }
@@ -87,10 +87,10 @@ impl Leases {
     ///
     /// Its last call from `peer` began at `last_call`; a connection may have been dead since then. Through a load
     /// balancer, recent messages of the Proxy's other connections took the broken one too.
-    pub(super) fn connection_broke(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
+    pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
         for lease in self.0.values_mut() {
-            let alive_until = if lease.carrier == peer { last_call } else { now };
-            lease.may_be_lost |= alive_until < lease.began + TRANSIT_MAX;
+            let alive_until = if lease.delivered_via == peer { last_call } else { now };
+            lease.may_be_lost |= alive_until < lease.started_at + TRANSIT_TIME_MAX;
         }
     }
 
@@ -101,12 +101,12 @@ impl Leases {
     }
 
     /// Forgets those that have run out, and returns those of which half a `term` is left, unless they are older than `longest`.
-    pub(super) fn due(&mut self, now: Duration, term: Duration, longest: Duration) -> Vec<Vec<Lease>> {
-        self.0.retain(|_, lease| now < lease.ends);
+    pub(super) fn take_due(&mut self, now: Duration, lease_time: Duration, max_age: Duration) -> Vec<Vec<Lease>> {
+        self.0.retain(|_, lease| now < lease.expires_at);
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        self.begin_changes(&|lease| lease.is_renewable_at(now, longest) && lease.ends <= now + term / 2)
+        self.begin_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
     }
 
     /// The chosen ones, broker by broker, so that one that hangs holds up no other.
@@ -120,21 +120,21 @@ impl Leases {
     }
 
     /// Whether the consumer still holds the message under this lease.
-    pub(super) fn has(&self, lease: &Lease) -> bool {
-        let known = lease.delivery().ok().and_then(|delivery| self.0.get(&key(&delivery.receipt)));
-        known.is_some_and(|known| known.began == lease.began)
+    pub(super) fn contains(&self, lease: &Lease) -> bool {
+        let current = lease.delivery().ok().and_then(|delivery| self.0.get(&key(&delivery.receipt)));
+        current.is_some_and(|current| current.started_at == lease.started_at)
     }
 
     /// A change has ended with this receipt, and with this end if it has succeeded.
-    pub(super) fn changed(&mut self, lease: &Lease, receipt: &Receipt<'_>, ends: Option<Duration>) {
-        if let Some(known) = self.0.get_mut(&key(receipt)).filter(|known| known.began == lease.began) {
-            (known.receipt, known.ends, known.is_pending) = (receipt.to_string(), ends.unwrap_or(lease.ends), false);
+    pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
+        if let Some(current) = self.0.get_mut(&key(receipt)).filter(|current| current.started_at == lease.started_at) {
+            (current.receipt, current.expires_at, current.is_pending) = (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
         }
     }
 }
 
-fn key(receipt: &Receipt<'_>) -> Key {
-    (receipt.handle.broker_name.to_owned(), receipt.place)
+fn key(receipt: &Receipt<'_>) -> LeaseKey {
+    (receipt.handle.broker_name.to_owned(), receipt.physical_offset)
 }
 
 #[cfg(test)]
@@ -150,22 +150,22 @@ mod tests {
     }
 
     fn due(leases: &mut Leases, second: u64) -> Vec<Lease> {
-        leases.due(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70)).concat()
+        leases.take_due(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70)).concat()
     }
 
     #[test]
-    fn a_lease_is_renewed_at_half_time_and_not_for_ever() {
+    fn a_lease_is_renewed_at_half_time_until_its_max_age() {
         let mut leases = Leases::default();
         leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), peer(1), Duration::ZERO);
         leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), peer(1), Duration::ZERO);
         assert!(due(&mut leases, 29).is_empty());
         let first = due(&mut leases, 30);
         assert_eq!((first.len(), due(&mut leases, 31).len()), (1, 0));
-        leases.changed(&first[0], &delivery("0 30000 60000 0 0 ours 0 0 7").receipt, Some(Duration::from_secs(90)));
+        leases.finish_change(&first[0], &delivery("0 30000 60000 0 0 ours 0 0 7").receipt, Some(Duration::from_secs(90)));
         assert!(due(&mut leases, 59).is_empty());
         let failed = due(&mut leases, 60).remove(0);
         assert_eq!(failed.receipt, "0 30000 60000 0 0 ours 0 0 7");
-        leases.changed(&failed, &failed.delivery().unwrap().receipt, None);
+        leases.finish_change(&failed, &failed.delivery().unwrap().receipt, None);
         assert_eq!((due(&mut leases, 70).len(), leases.len()), (0, 1));
         assert_eq!((due(&mut leases, 90).len(), leases.len()), (0, 0));
     }
@@ -176,19 +176,19 @@ mod tests {
         for (broker, port, second) in [("arrived", 1, 0), ("silent", 1, 9), ("balanced", 2, 9), ("recent", 2, 19)] {
             leases.add(&delivery(&format!("0 0 60000 0 0 {broker} 0 0 7 r")), peer(port), Duration::from_secs(second));
         }
-        leases.connection_broke(peer(1), Duration::from_secs(10), Duration::from_secs(20));
+        leases.on_connection_lost(peer(1), Duration::from_secs(10), Duration::from_secs(20));
         let renewed: BTreeSet<String> =
             due(&mut leases, 50).iter().map(|lease| key(&lease.delivery().unwrap().receipt).0).collect();
         assert_eq!(renewed, ["arrived", "balanced"].map(str::to_owned).into());
     }
 
     #[test]
-    fn a_renewal_that_an_ack_has_overtaken_leaves_nothing() {
+    fn a_renewal_that_finishes_after_the_ack_does_not_restore_the_lease() {
         let (mut leases, delivery) = (Leases::default(), delivery("0 0 60000 0 0 a 0 0 7 r"));
         leases.add(&delivery, peer(1), Duration::ZERO);
         let renewing = due(&mut leases, 30);
         leases.remove(&delivery);
-        leases.changed(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
+        leases.finish_change(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
         assert_eq!(leases.len(), 0);
     }
 }

@@ -25,10 +25,10 @@ use hashbrown::HashMap;
 use super::budget::Account;
 use super::receipts::Delivery;
 use super::{Error, locked};
-use outlet::Outlet;
+use outlet::TelemetryOutbox;
 
-pub(super) use links::Interest;
-pub(super) use upkeep::{end, forget_finished, look_after, renew_last};
+pub(super) use links::ClientProfile;
+pub(super) use upkeep::{end_session, drop_finished_leases, run_maintenance, renew_before_shutdown};
 
 /// The clients by their ids.
 pub(super) struct Sessions {
@@ -46,33 +46,33 @@ pub(super) struct Session {
 
 #[derive(Default)]
 struct State {
-    heard: Duration,
+    last_contact: Duration,
     /// Telemetry streams and long polls that are open.
-    streams: usize,
+    open_streams: usize,
     /// When one was last seen open.
-    seen: Duration,
+    last_stream_seen: Duration,
     /// One of them was broken off.
-    is_leaving: bool,
+    has_aborted_stream: bool,
     /// Its last stream was broken off, and it has not called since.
     has_left: bool,
     /// While it is silent here and still holds messages.
-    absence: Option<absence::Absence>,
+    liveness: Option<absence::LivenessCheck>,
     has_ended: bool,
-    outlets: Vec<Weak<Outlet>>,
-    questions: Vec<relay::Question>,
-    interest: Interest,
+    outboxes: Vec<Weak<TelemetryOutbox>>,
+    pending_requests: Vec<relay::PendingRequest>,
+    profile: ClientProfile,
     links: Vec<links::Link>,
     /// When the brokers are told of the client next.
-    announce_at: Duration,
-    is_announcing: bool,
+    next_heartbeat: Duration,
+    is_sending_heartbeat: bool,
     leases: leases::Leases,
     /// Not before this time are the leases checked ahead of their renewal.
     next_lease_check: Duration,
-    turns: usize,
+    round_robin: usize,
 }
 
 /// An open stream, which shows that its client is there.
-pub(super) struct Presence<'s>(&'s Session);
+pub(super) struct StreamGuard<'s>(&'s Session);
 
 impl Sessions {
     pub(super) fn new(limit: usize) -> Sessions {
@@ -80,7 +80,7 @@ impl Sessions {
     }
 
     /// The session of a client that calls, a new one if it has none.
-    pub(super) fn enter(
+    pub(super) fn get_or_create(
         &self,
         id: &str,
         remote: SocketAddr,
@@ -89,13 +89,13 @@ impl Sessions {
     ) -> Result<Arc<Session>, Error> {
         let mut table = locked(&self.table);
         if let Some(session) = table.get(id) {
-            session.state().hear(now);
+            session.state().on_contact(now);
             return Ok(Arc::clone(session));
         }
         if table.len() >= self.limit {
             return Err(Error::Busy("limits.sessions"));
         }
-        let state = Mutex::new(State { heard: now, ..State::default() });
+        let state = Mutex::new(State { last_contact: now, ..State::default() });
         let session = Arc::new(Session { id: id.into(), remote, language, state });
         table.insert(Arc::clone(&session.id), Arc::clone(&session));
         Ok(session)
@@ -120,81 +120,81 @@ impl Session {
     }
 
     /// One more than the last time.
-    pub(super) fn next_turn(&self) -> usize {
+    pub(super) fn next_round_robin(&self) -> usize {
         let mut state = self.state();
-        state.turns = state.turns.wrapping_add(1);
-        state.turns
+        state.round_robin = state.round_robin.wrapping_add(1);
+        state.round_robin
     }
 
-    pub(super) fn open_stream(&self) -> Presence<'_> {
-        self.state().streams += 1;
-        Presence(self)
+    pub(super) fn open_stream(&self) -> StreamGuard<'_> {
+        self.state().open_streams += 1;
+        StreamGuard(self)
     }
 
     /// From now on the client is told things there.
-    pub(super) fn listen(&self, account: &Arc<Account>) -> Arc<Outlet> {
-        let (outlet, mut state) = (Arc::new(Outlet::new(account)), self.state());
-        state.outlets.retain(|outlet| outlet.strong_count() > 0);
+    pub(super) fn open_outbox(&self, account: &Arc<Account>) -> Arc<TelemetryOutbox> {
+        let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state());
+        state.outboxes.retain(|outbox| outbox.strong_count() > 0);
         if !state.has_ended {
-            state.outlets.push(Arc::downgrade(&outlet));
+            state.outboxes.push(Arc::downgrade(&outbox));
         }
-        outlet
+        outbox
     }
 
-    pub(super) fn is_listening(&self) -> bool {
-        self.state().outlet().is_some()
+    pub(super) fn has_telemetry(&self) -> bool {
+        self.state().outbox().is_some()
     }
 
     /// Keeps a message for the client until it says what became of it; `false` if the client is gone.
-    pub(super) fn lease(&self, delivery: &Delivery<'_>, carrier: SocketAddr, now: Duration) -> bool {
+    pub(super) fn lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
-        state.leases.add(delivery, carrier, now);
+        state.leases.add(delivery, delivered_via, now);
         !state.has_ended
     }
 
     /// The client's telemetry was cut off, which shows that its own connection broke, also behind a load balancer.
-    pub(super) fn connection_broke(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
-        self.state().leases.connection_broke(peer, last_call, now);
+    pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
+        self.state().leases.on_connection_lost(peer, last_call, now);
     }
 
     pub(super) fn release(&self, delivery: &Delivery<'_>) {
         self.state().leases.remove(delivery);
     }
 
-    pub(super) fn leased(&self) -> usize {
+    pub(super) fn lease_count(&self) -> usize {
         self.state().leases.len()
     }
 }
 
 impl State {
-    fn hear(&mut self, now: Duration) {
-        (self.heard, self.has_left, self.absence) = (now, false, None);
+    fn on_contact(&mut self, now: Duration) {
+        (self.last_contact, self.has_left, self.liveness) = (now, false, None);
     }
 
     /// Closes the links, by which the brokers forget that the client uses this Proxy.
-    fn withdraw(&mut self) {
+    fn unregister(&mut self) {
         self.links.clear();
-        (self.has_left, self.announce_at) = (true, Duration::ZERO);
+        (self.has_left, self.next_heartbeat) = (true, Duration::ZERO);
     }
 
-    fn outlet(&self) -> Option<Arc<Outlet>> {
-        self.outlets.iter().rev().find_map(Weak::upgrade)
+    fn outbox(&self) -> Option<Arc<TelemetryOutbox>> {
+        self.outboxes.iter().rev().find_map(Weak::upgrade)
     }
 }
 
-impl Presence<'_> {
+impl StreamGuard<'_> {
     /// The stream ends before its time. With the last one the links close, so that brokers keep no poll for nobody.
-    pub(super) fn break_off(self) {
-        self.0.state().is_leaving = true;
+    pub(super) fn abort(self) {
+        self.0.state().has_aborted_stream = true;
     }
 }
 
-impl Drop for Presence<'_> {
+impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state();
-        state.streams -= 1;
-        if state.streams == 0 && std::mem::take(&mut state.is_leaving) {
-            state.withdraw();
+        state.open_streams -= 1;
+        if state.open_streams == 0 && std::mem::take(&mut state.has_aborted_stream) {
+            state.unregister();
         }
     }
 }

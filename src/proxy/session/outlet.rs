@@ -11,26 +11,26 @@ use crate::proxy::budget::Account;
 use crate::proxy::locked;
 
 /// Commands that wait for one client.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_MAX: usize = 4_096;
 
 /// The stream owns it; its session only knows of it.
-pub(in crate::proxy) struct Outlet {
+pub(in crate::proxy) struct TelemetryOutbox {
     frames: Mutex<VecDeque<Bytes>>,
     account: Arc<Account>,
-    pub(super) news: Notify,
+    pub(super) notify: Notify,
 }
 
-impl Outlet {
-    pub(super) fn new(account: &Arc<Account>) -> Outlet {
-        Outlet { frames: Mutex::default(), account: Arc::clone(account), news: Notify::new() }
+impl TelemetryOutbox {
+    pub(super) fn new(account: &Arc<Account>) -> TelemetryOutbox {
+        TelemetryOutbox { frames: Mutex::default(), account: Arc::clone(account), notify: Notify::new() }
     }
 
     /// Whether there was room for it.
     pub(super) fn push(&self, frame: Vec<u8>) -> bool {
         let mut frames = locked(&self.frames);
-        let (true, Ok(frame)) = (frames.len() < WAITING_MAX, self.account.hold(frame)) else { return false };
+        let (true, Ok(frame)) = (frames.len() < QUEUED_MAX, self.account.hold(frame)) else { return false };
         frames.push_back(frame);
-        self.news.notify_one();
+        self.notify.notify_one();
         true
     }
 
@@ -40,7 +40,7 @@ impl Outlet {
             if let Some(frame) = locked(&self.frames).pop_front() {
                 return Some(frame);
             }
-            self.news.notified().await;
+            self.notify.notified().await;
         }
         None
     }

@@ -18,9 +18,9 @@ impl Connection {
     /// When the connection is closed or its outbox has no room; the command is dropped then.
     pub fn push(&self, mut command: Command) -> Result<(), PushError> {
         command.flag = FLAG_ONEWAY;
-        stamp_request(&mut command);
+        set_version_and_language(&mut command);
         let mut outbox = self.outbox();
-        self.check_room(&outbox, &command)?;
+        self.check_capacity(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
         self.enqueue(&mut outbox, Outgoing::Built(command), false);
         wake_to_write(outbox);
@@ -32,8 +32,8 @@ impl Connection {
     /// # Errors
     /// See [`CallError`]; every call ends, at the latest after `timeout`.
     pub async fn call(&self, command: Command, timeout: Duration) -> Result<Command, CallError> {
-        let answer = self.begin_call(command, timeout)?;
-        answer.await
+        let response = self.begin_call(command, timeout)?;
+        response.await
     }
 
     /// The same, sent at once. What waits for the answer has no room for the request, which counts where thousands wait.
@@ -43,13 +43,13 @@ impl Connection {
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
         command.flag = 0;
-        stamp_request(&mut command);
+        set_version_and_language(&mut command);
         let (sender, receiver) = oneshot::channel();
-        let forget = ForgetCall { connection: self, opaque: self.send_request(command, sender)? };
+        let guard = CallGuard { connection: self, opaque: self.send_request(command, sender)? };
         Ok(async move {
-            let _forget = forget;
+            let _guard = guard;
             match tokio::time::timeout(timeout, receiver).await {
-                Ok(Ok(answer)) => answer,
+                Ok(Ok(response)) => response,
                 Ok(Err(_)) => Err(CallError::Closed(CloseReason::Panicked)),
                 Err(_) => Err(CallError::Timeout { remote: self.remote(), timeout }),
             }
@@ -62,7 +62,7 @@ impl Connection {
         sender: oneshot::Sender<Result<Command, CallError>>,
     ) -> Result<i32, CallError> {
         let mut outbox = self.outbox();
-        self.check_room(&outbox, &command)?;
+        self.check_capacity(&outbox, &command)?;
         let limit = self.shared.transport.limits().calls_per_connection;
         if outbox.calls.len() >= limit {
             return Err(CallError::TooManyCalls { remote: self.remote(), limit });
@@ -78,7 +78,7 @@ impl Connection {
         Ok(opaque)
     }
 
-    fn check_room(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
+    fn check_capacity(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
         let limits = self.shared.transport.limits();
         if outbox.closed {
             return Err(PushError::Closed(outbox.closing.unwrap_or(CloseReason::Peer)));
@@ -90,7 +90,7 @@ impl Connection {
         if length > frame::MAX_FRAME {
             return Err(PushError::TooLong { length });
         }
-        if outbox.commands.len() >= limits.outbox_frames || outbox.unpaced >= limits.outbox_bytes {
+        if outbox.commands.len() >= limits.outbox_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }
         Ok(())
@@ -98,20 +98,20 @@ impl Connection {
 }
 
 /// Removes the waiter of a call whose future ends or is dropped.
-struct ForgetCall<'c> {
+struct CallGuard<'c> {
     connection: &'c Connection,
     opaque: i32,
 }
 
-impl Drop for ForgetCall<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.connection.outbox().calls.remove(&self.opaque);
     }
 }
 
-fn stamp_request(command: &mut Command) {
+fn set_version_and_language(command: &mut Command) {
     if command.version == 0 {
-        command.version = version::OURS;
+        command.version = version::CURRENT;
         command.language = language::RUST;
     }
 }

@@ -13,12 +13,12 @@ use super::{Connection, ConnectionId, wake};
 pub(crate) struct ReadPermit {
     connection: Connection,
     /// What the read has brought.
-    brought: Option<usize>,
+    bytes_read: Option<usize>,
 }
 
 /// Bytes in memory that are meant for a peer.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct OutboundCharge {
     connection: Connection,
     bytes: usize,
 }
@@ -26,30 +26,30 @@ pub(crate) struct Charge {
 impl Connection {
     /// A permit, if the peer has room now.
     pub(crate) fn try_permit(&self) -> Option<ReadPermit> {
-        self.may_read_now().then(|| ReadPermit { connection: self.clone(), brought: None })
+        self.try_begin_read().then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Waits for a permit. `None` when the peer has gone.
     pub(crate) async fn permit(&self) -> Option<ReadPermit> {
-        self.may_read().await.then(|| ReadPermit { connection: self.clone(), brought: None })
+        self.begin_read().await.then(|| ReadPermit { connection: self.clone(), bytes_read: None })
     }
 
     /// Counts bytes that are in memory already, so it may exceed the limits.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
-        self.outbox().pace.charge(bytes, &self.shared.transport.outbound);
-        Charge { connection: self.clone(), bytes }
+    pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
+        self.outbox().throttle.charge(bytes, &self.shared.transport.outbound);
+        OutboundCharge { connection: self.clone(), bytes }
     }
 
     /// Ends a read. `brought` is the size of its response, if it has one.
-    pub(in crate::remoting) fn end_read(&self, brought: Option<usize>) {
-        self.outbox().pace.end(brought, &self.shared.transport.outbound);
+    pub(in crate::remoting) fn end_read(&self, bytes_read: Option<usize>) {
+        self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound);
         self.wake_waiting_reads();
     }
 
     fn wake_waiting_reads(&self) {
         let mut outbox = self.outbox();
-        let somebody_waits = outbox.pace.somebody_waits();
-        let waker = outbox.wake_if(|_| somebody_waits);
+        let has_waiters = outbox.throttle.has_waiters();
+        let waker = outbox.wake_if(|_| has_waiters);
         drop(outbox);
         wake(waker);
     }
@@ -64,27 +64,27 @@ impl ReadPermit {
     /// reads may use up what all of them were given.
     pub(crate) fn is_still_covered(&self) -> bool {
         let transport = &self.connection.shared.transport;
-        let reserved = self.connection.outbox().pace.reserved();
+        let reserved = self.connection.outbox().throttle.reserved();
         transport.outbound.used().saturating_sub(reserved) < transport.limits().outbound_bytes
     }
 
     /// Replaces the estimate by the bytes that were read.
-    pub(crate) fn into_charge(mut self, bytes: usize) -> Charge {
-        self.brought = (bytes > 0).then_some(bytes);
+    pub(crate) fn into_charge(mut self, bytes: usize) -> OutboundCharge {
+        self.bytes_read = (bytes > 0).then_some(bytes);
         self.connection.charge(bytes)
     }
 }
 
 impl Drop for ReadPermit {
     fn drop(&mut self) {
-        self.connection.end_read(self.brought);
+        self.connection.end_read(self.bytes_read);
     }
 }
 
-impl Drop for Charge {
+impl Drop for OutboundCharge {
     fn drop(&mut self) {
         let connection = &self.connection;
-        connection.outbox().pace.refund(self.bytes, &connection.shared.transport.outbound);
+        connection.outbox().throttle.refund(self.bytes, &connection.shared.transport.outbound);
         connection.wake_waiting_reads();
     }
 }

@@ -13,20 +13,20 @@ use std::task::Waker;
 
 use hashbrown::HashMap;
 
-use super::budget::Portion;
-use super::outbound::Wire;
+use super::budget::PortBudget;
+use super::outbound::BufferedSocket;
 use super::outgoing::Outgoing;
-use super::pace::{May, Pace, Room};
-use super::signs::Signs;
+use super::pace::{ReadPermission, ReadThrottle, ReadLimits};
+use super::signs::Activity;
 use super::transport::Transport;
 use super::{CallError, CloseReason, Counters};
 use crate::env::mailbox::oneshot;
 use crate::protocol::command::Command;
 
-pub(crate) use backpressure::{Charge, ReadPermit};
+pub(crate) use backpressure::{OutboundCharge, ReadPermit};
 
 /// Answers for which there is room at once.
-const ANSWERS_TOGETHER: usize = 63;
+const RESPONSES_RESERVED_MAX: usize = 63;
 
 /// Identity of a connection, unique while the process lives; never used again after the connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Ord, PartialOrd, Debug)]
@@ -48,7 +48,7 @@ struct Shared {
     counters: Arc<Counters>,
     /// Requests handed to the service and not answered yet.
     inflight: AtomicU32,
-    signs: Signs,
+    activity: Activity,
     outbox: Mutex<Outbox>,
 }
 
@@ -57,30 +57,30 @@ struct Outbox {
     commands: VecDeque<Outgoing>,
     /// Bytes of `commands` and of what the task has taken and not written yet.
     bytes: usize,
-    /// At most so many of them came without being asked whether there is room: reads for the peer wait for it ([`Pace`]), and what they bring
+    /// At most so many of them came without being asked whether there is room: reads for the peer wait for it ([`ReadThrottle`]), and what they bring
     /// is no sign of one that is slow.
-    unpaced: usize,
+    unthrottled_bytes: usize,
     /// Set once; the task ends with this reason.
     closing: Option<CloseReason>,
     /// No more requests are read; the task ends when all answers are written.
     draining: bool,
     /// The task has ended; nothing is accepted any more.
     closed: bool,
-    asleep: Option<Asleep>,
+    parked: Option<ParkedTask>,
     /// The task leaves it here while it sleeps. Boxed, as local connections have none.
-    wire: Option<Box<Wire>>,
-    pace: Pace,
+    socket: Option<Box<BufferedSocket>>,
+    throttle: ReadThrottle,
     calls: HashMap<i32, oneshot::Sender<Result<Command, CallError>>>,
     next_opaque: i32,
 }
 
 /// A connection's task that waits, and for what besides its socket.
-struct Asleep {
+struct ParkedTask {
     waker: Waker,
     /// New commands to write.
-    for_commands: bool,
+    wake_on_commands: bool,
     /// Room for requests (or, draining, the last answer).
-    for_room: bool,
+    wake_on_capacity: bool,
 }
 
 /// Who writes an answer.
@@ -89,11 +89,11 @@ pub(super) enum Writer {
     /// The connection's task, which is woken.
     Task,
     /// Whoever answers, a little later.
-    Answerer,
+    Responder,
 }
 
 /// What the task finds when it looks into the outbox.
-pub(super) struct Turn {
+pub(super) struct OutboxWork {
     pub(super) commands: VecDeque<Outgoing>,
     pub(super) queued_bytes: usize,
     pub(super) closing: Option<CloseReason>,
@@ -101,14 +101,14 @@ pub(super) struct Turn {
     /// Draining, and nothing is left to answer or to write.
     pub(super) drained: bool,
     /// Reads for the peer whose turn it is; they are told when the outbox is free.
-    pub(super) reads: Vec<oneshot::Sender<()>>,
+    pub(super) granted_reads: Vec<oneshot::Sender<()>>,
 }
 
 /// Why the task goes to sleep.
 #[derive(Clone, Copy)]
-pub(super) struct Park {
-    pub(super) for_commands: bool,
-    pub(super) for_room: bool,
+pub(super) struct ParkRequest {
+    pub(super) wake_on_commands: bool,
+    pub(super) wake_on_capacity: bool,
     /// The draining flag the task has acted on.
     pub(super) draining: bool,
     /// Bytes written since the last turn.
@@ -131,7 +131,7 @@ impl Connection {
                 transport: Arc::clone(transport),
                 counters: Arc::clone(counters),
                 inflight: AtomicU32::new(0),
-                signs: Signs::default(),
+                activity: Activity::default(),
                 outbox: Mutex::default(),
             }),
         }
@@ -168,7 +168,7 @@ impl Connection {
         self.shared.inflight.load(Ordering::SeqCst) as usize
     }
 
-    /// Bytes of requests that one lane of a broker may hold now, see [`Transport::share_out`].
+    /// Bytes of requests that one lane of a broker may hold now, see [`Transport::set_lane_count`].
     #[must_use]
     pub fn request_share(&self) -> usize {
         self.shared.transport.request_share()
@@ -177,21 +177,21 @@ impl Connection {
     /// Closes the connection; answers that are not written yet are lost.
     pub fn close(&self, reason: &'static str) {
         tracing::info!(remote = %self.remote(), local = %self.local(), reason, "connection closed by its owner");
-        self.close_for(CloseReason::Asked);
+        self.close_with_reason(CloseReason::Asked);
     }
 
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.shared.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enqueue(&self, outbox: &mut Outbox, command: Outgoing, is_paced: bool) {
+    fn enqueue(&self, outbox: &mut Outbox, command: Outgoing, is_throttled: bool) {
         let bytes = command.weight();
         outbox.bytes += bytes;
-        outbox.unpaced += if is_paced { 0 } else { bytes };
-        self.shared.transport.outbound.take(bytes);
+        outbox.unthrottled_bytes += if is_throttled { 0 } else { bytes };
+        self.shared.transport.outbound.acquire(bytes);
         if outbox.commands.capacity() == 0 {
             // The answers of one batch come together; a list that grows with each would be moved several times.
-            outbox.commands.reserve(1 + self.in_flight().min(ANSWERS_TOGETHER));
+            outbox.commands.reserve(1 + self.in_flight().min(RESPONSES_RESERVED_MAX));
         }
         outbox.commands.push_back(command);
     }
@@ -199,8 +199,8 @@ impl Connection {
 
 /// For the connection's task, the sweep and reply slots.
 impl Connection {
-    pub(super) fn signs(&self) -> &Signs {
-        &self.shared.signs
+    pub(super) fn activity(&self) -> &Activity {
+        &self.shared.activity
     }
 
     pub(super) fn counters(&self) -> &Arc<Counters> {
@@ -212,8 +212,8 @@ impl Connection {
     }
 
     /// Its port's part of the bytes of partial frames.
-    pub(super) fn partial(&self) -> Portion<'_> {
-        Portion { budget: &self.shared.transport.partial, port: &self.shared.counters.partial }
+    pub(super) fn partial_budget(&self) -> PortBudget<'_> {
+        PortBudget { budget: &self.shared.transport.partial, port_used: &self.shared.counters.partial }
     }
 
     /// Takes the address of a PROXY header; only the first one counts.
@@ -222,41 +222,41 @@ impl Connection {
     }
 
     /// Whether requests of the peer are not answered yet.
-    pub(super) fn is_owed(&self) -> bool {
+    pub(super) fn has_requests_in_flight(&self) -> bool {
         self.in_flight() > 0
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_request_capacity(&self) -> bool {
         self.in_flight() < self.shared.transport.limits().inflight_per_connection as usize
     }
 
-    pub(super) fn request_begins(&self, bytes: usize) {
+    pub(super) fn begin_request(&self, bytes: usize) {
         self.shared.inflight.fetch_add(1, Ordering::SeqCst);
-        self.shared.transport.requests.take(bytes);
+        self.shared.transport.requests.acquire(bytes);
     }
 
     /// Ends a request with its answer (`None`: oneway). The request stops being in flight under the lock that enqueues its
     /// answer, so a draining task never sees neither of them.
-    pub(super) fn request_ends(&self, bytes: usize, answer: Option<Outgoing>, is_paced: bool, writer: Writer) {
-        self.shared.transport.requests.give_back(bytes);
+    pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
+        self.shared.transport.requests.release(bytes);
         let mut outbox = self.outbox();
         let before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(before > 0, "a request ended that had not begun");
-        if is_paced {
-            outbox.pace.end(answer.as_ref().map(Outgoing::weight), &self.shared.transport.outbound);
+        if is_throttled {
+            outbox.throttle.end(response.as_ref().map(Outgoing::weight), &self.shared.transport.outbound);
         }
-        match answer {
-            Some(answer) if !outbox.closed => {
-                if !is_paced && self.is_slow_peer(&outbox) {
+        match response {
+            Some(response) if !outbox.closed => {
+                if !is_throttled && self.is_slow_peer(&outbox) {
                     outbox.closing.get_or_insert(CloseReason::SlowPeer);
                 }
-                self.enqueue(&mut outbox, answer.fitting(), is_paced);
+                self.enqueue(&mut outbox, response.or_too_long_error(), is_throttled);
                 if writer == Writer::Task {
                     wake_to_write(outbox);
                 }
             }
             _ => {
-                let waker = outbox.wake_if(|asleep| asleep.for_room);
+                let waker = outbox.wake_if(|parked| parked.wake_on_capacity);
                 drop(outbox);
                 wake(waker);
             }
@@ -265,24 +265,24 @@ impl Connection {
 
     /// Writes from here what waits for the peer, while the connection's task sleeps and would do nothing else; leaves it to the task otherwise, and
     /// also what the socket does not take now. Others wait for the outbox meanwhile, so this is for few answers at a time.
-    pub(super) fn write_from_here(&self) {
+    pub(super) fn write_inline(&self) {
         let mut outbox = self.outbox();
-        let Outbox { commands, asleep, wire, closing, pace, .. } = &mut *outbox;
-        let sleeps = asleep.as_ref().is_some_and(|asleep| asleep.for_commands && !asleep.for_room);
-        if let Some(wire) = wire
-            && sleeps
+        let Outbox { commands, parked, socket, closing, throttle, .. } = &mut *outbox;
+        let is_idle = parked.as_ref().is_some_and(|parked| parked.wake_on_commands && !parked.wake_on_capacity);
+        if let Some(socket) = socket
+            && is_idle
             && closing.is_none()
-            && !pace.somebody_waits()
-            && let Some(written) = wire.write_now(std::mem::take(commands), self)
+            && !throttle.has_waiters()
+            && let Some(written) = socket.write_now(std::mem::take(commands), self)
         {
-            self.give_back_written(&mut outbox, written);
+            self.release_written(&mut outbox, written);
             return;
         }
         wake_to_write(outbox);
     }
 
     /// The connection's task is to write what waits for the peer.
-    pub(super) fn write_soon(&self) {
+    pub(super) fn wake_writer(&self) {
         wake_to_write(self.outbox());
     }
 
@@ -290,48 +290,48 @@ impl Connection {
     fn is_slow_peer(&self, outbox: &Outbox) -> bool {
         let transport = &self.shared.transport;
         let limits = transport.limits();
-        let stands_still = self.shared.signs.stands_still.load(Ordering::Relaxed);
-        outbox.unpaced > limits.outbox_bytes
-            || (stands_still && outbox.bytes > limits.outbox_pause_bytes && transport.outbound.is_spent())
+        let is_stalled = self.shared.activity.stalled.load(Ordering::Relaxed);
+        outbox.unthrottled_bytes > limits.outbox_bytes
+            || (is_stalled && outbox.bytes > limits.outbox_pause_bytes && transport.outbound.is_exhausted())
     }
 
     /// Whether another answer may be read for the peer without waiting; it counts among the reads for it then.
-    pub(super) fn may_read_now(&self) -> bool {
+    pub(super) fn try_begin_read(&self) -> bool {
         let mut outbox = self.outbox();
-        let (queued, room) = (outbox.bytes, self.room_for_answers());
-        !outbox.closed && outbox.pace.begin_now(queued, room)
+        let (queued, limits) = (outbox.bytes, self.read_limits());
+        !outbox.closed && outbox.throttle.try_begin(queued, limits)
     }
 
     /// Waits until the peer has taken so much of its answers that another one may be read for it; `false` when it has gone.
-    pub(super) async fn may_read(&self) -> bool {
-        let turn = {
+    pub(super) async fn begin_read(&self) -> bool {
+        let grant = {
             let mut outbox = self.outbox();
             if outbox.closed {
                 return false;
             }
-            let (queued, room) = (outbox.bytes, self.room_for_answers());
-            let Some(turn) = outbox.pace.begin(queued, room) else { return true };
+            let (queued, limits) = (outbox.bytes, self.read_limits());
+            let Some(grant) = outbox.throttle.begin(queued, limits) else { return true };
             // Its task looks after those who wait.
             let waker = outbox.wake_if(|_| true);
             drop(outbox);
             wake(waker);
-            turn
+            grant
         };
-        turn.await.is_ok()
+        grant.await.is_ok()
     }
 
-    fn room_for_answers(&self) -> Room<'_> {
+    fn read_limits(&self) -> ReadLimits<'_> {
         let transport = &self.shared.transport;
-        Room { own: transport.limits().outbox_pause_bytes, shared: &transport.outbound }
+        ReadLimits { per_peer: transport.limits().outbox_pause_bytes, shared: &transport.outbound }
     }
 
     /// Hands an answer to the call that waits for it; `false` when none does (it came too late).
-    pub(super) fn answer_call(&self, answer: Command) -> bool {
-        let waiting = self.outbox().calls.remove(&answer.opaque);
-        waiting.is_some_and(|sender| sender.send(Ok(answer)).is_ok())
+    pub(super) fn complete_call(&self, response: Command) -> bool {
+        let waiting = self.outbox().calls.remove(&response.opaque);
+        waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
     }
 
-    pub(super) fn close_for(&self, reason: CloseReason) {
+    pub(super) fn close_with_reason(&self, reason: CloseReason) {
         let mut outbox = self.outbox();
         outbox.closing.get_or_insert(reason);
         let waker = outbox.wake_if(|_| true);
@@ -349,20 +349,20 @@ impl Connection {
 
     /// The task takes the socket if it had left it here, and, when it has written all it had, what there is to write; and it gives back the bytes it has
     /// written since the last turn.
-    pub(super) fn turn(&self, written: usize, wire: &mut Option<Box<Wire>>) -> Turn {
+    pub(super) fn take_work(&self, written: usize, socket: &mut Option<Box<BufferedSocket>>) -> OutboxWork {
         let mut outbox = self.outbox();
-        self.give_back_written(&mut outbox, written);
-        outbox.asleep = None;
-        *wire = outbox.wire.take().or(wire.take());
-        let take = wire.as_ref().is_some_and(|wire| wire.outbound.is_empty());
-        self.found(&mut outbox, take)
+        self.release_written(&mut outbox, written);
+        outbox.parked = None;
+        *socket = outbox.socket.take().or(socket.take());
+        let take_commands = socket.as_ref().is_some_and(|socket| socket.outbound.is_empty());
+        self.collect_work(&mut outbox, take_commands)
     }
 
-    fn found(&self, outbox: &mut Outbox, take: bool) -> Turn {
+    fn collect_work(&self, outbox: &mut Outbox, take_commands: bool) -> OutboxWork {
         let queued = outbox.bytes;
-        Turn {
-            reads: outbox.pace.next(queued, self.room_for_answers()),
-            commands: if take { std::mem::take(&mut outbox.commands) } else { VecDeque::new() },
+        OutboxWork {
+            granted_reads: outbox.throttle.grant_waiting(queued, self.read_limits()),
+            commands: if take_commands { std::mem::take(&mut outbox.commands) } else { VecDeque::new() },
             queued_bytes: outbox.bytes,
             closing: outbox.closing,
             draining: outbox.draining,
@@ -371,79 +371,79 @@ impl Connection {
     }
 
     /// The task goes to sleep and leaves the socket here, unless something it would be woken for has happened since its turn.
-    pub(super) fn park(&self, waker: &Waker, park: Park, wire: &mut Option<Box<Wire>>) -> bool {
+    pub(super) fn park(&self, waker: &Waker, park: ParkRequest, socket: &mut Option<Box<BufferedSocket>>) -> bool {
         let mut outbox = self.outbox();
-        self.give_back_written(&mut outbox, park.written);
+        self.release_written(&mut outbox, park.written);
         let ready = outbox.closing.is_some()
             || outbox.draining != park.draining
-            || (park.for_commands && !outbox.commands.is_empty())
-            || (park.for_room && !park.draining && self.has_room())
+            || (park.wake_on_commands && !outbox.commands.is_empty())
+            || (park.wake_on_capacity && !park.draining && self.has_request_capacity())
             || self.is_drained(&outbox)
-            || self.reads_may_begin(&outbox, waker);
+            || self.can_grant_read(&outbox, waker);
         if ready {
             return false;
         }
-        outbox.wire = wire.take();
-        outbox.asleep = Some(Asleep {
+        outbox.socket = socket.take();
+        outbox.parked = Some(ParkedTask {
             waker: waker.clone(),
-            for_commands: park.for_commands,
-            for_room: park.for_room || park.draining,
+            wake_on_commands: park.wake_on_commands,
+            wake_on_capacity: park.wake_on_capacity || park.draining,
         });
         true
     }
 
     /// Whether it is the turn of a read that waits. If others hold what it needs, the task is woken when they give it back.
-    fn reads_may_begin(&self, outbox: &Outbox, waker: &Waker) -> bool {
-        let may_read = || outbox.pace.may_read(outbox.bytes, self.room_for_answers());
-        outbox.pace.somebody_waits()
-            && match may_read() {
-                May::Begin => true,
-                May::WaitForPeer => false,
-                May::WaitForOthers => {
-                    self.shared.transport.outbound.wait(self.id(), waker);
+    fn can_grant_read(&self, outbox: &Outbox, waker: &Waker) -> bool {
+        let permission = || outbox.throttle.permission(outbox.bytes, self.read_limits());
+        outbox.throttle.has_waiters()
+            && match permission() {
+                ReadPermission::Granted => true,
+                ReadPermission::WaitForPeer => false,
+                ReadPermission::WaitForOthers => {
+                    self.shared.transport.outbound.register_waiter(self.id(), waker);
                     // Bytes may have come back just before the waker was left.
-                    may_read() == May::Begin
+                    permission() == ReadPermission::Granted
                 }
             }
     }
 
     /// What the task of a local connection does in place of a turn and of going to sleep: it leaves its waker before it looks, so it misses nothing.
-    pub(super) fn look(&self, taken: usize, take: bool, waker: &Waker) -> Turn {
+    pub(super) fn poll_local(&self, taken: usize, take_commands: bool, waker: &Waker) -> OutboxWork {
         let mut outbox = self.outbox();
-        self.give_back_written(&mut outbox, taken);
-        outbox.asleep = Some(Asleep { waker: waker.clone(), for_commands: true, for_room: true });
-        if outbox.pace.somebody_waits() {
-            self.shared.transport.outbound.wait(self.id(), waker);
+        self.release_written(&mut outbox, taken);
+        outbox.parked = Some(ParkedTask { waker: waker.clone(), wake_on_commands: true, wake_on_capacity: true });
+        if outbox.throttle.has_waiters() {
+            self.shared.transport.outbound.register_waiter(self.id(), waker);
         }
-        self.found(&mut outbox, take)
+        self.collect_work(&mut outbox, take_commands)
     }
 
     fn is_drained(&self, outbox: &Outbox) -> bool {
         outbox.draining && self.in_flight() == 0 && outbox.bytes == 0
     }
 
-    fn give_back_written(&self, outbox: &mut Outbox, written: usize) {
+    fn release_written(&self, outbox: &mut Outbox, written: usize) {
         if written > 0 {
             outbox.bytes -= written;
-            outbox.unpaced = outbox.unpaced.min(outbox.bytes);
-            self.shared.transport.outbound.give_back(written);
+            outbox.unthrottled_bytes = outbox.unthrottled_bytes.min(outbox.bytes);
+            self.shared.transport.outbound.release(written);
         }
     }
 
     /// The task has ended: everything that waits is told so. Returns the reason that counts.
     pub(super) fn finish(&self, reason: CloseReason) -> CloseReason {
-        let (reason, calls, commands, bytes, wire) = {
+        let (reason, calls, commands, bytes, socket) = {
             let mut outbox = self.outbox();
             outbox.closed = true;
-            outbox.asleep = None;
-            outbox.pace.close();
+            outbox.parked = None;
+            outbox.throttle.close();
             let reason = *outbox.closing.get_or_insert(reason);
             let calls = std::mem::take(&mut outbox.calls);
             let commands = std::mem::take(&mut outbox.commands);
-            (reason, calls, commands, std::mem::take(&mut outbox.bytes), outbox.wire.take())
+            (reason, calls, commands, std::mem::take(&mut outbox.bytes), outbox.socket.take())
         };
-        self.shared.transport.outbound.give_back(bytes);
-        drop((commands, wire));
+        self.shared.transport.outbound.release(bytes);
+        drop((commands, socket));
         for sender in calls.into_values() {
             // A caller that has gone away in this moment needs no answer.
             let _ = sender.send(Err(CallError::Closed(reason)));
@@ -459,9 +459,9 @@ impl Outbox {
         self.next_opaque
     }
 
-    fn wake_if(&mut self, wanted: impl FnOnce(&Asleep) -> bool) -> Option<Waker> {
-        if self.asleep.as_ref().is_some_and(wanted) || (self.closing.is_some() && self.asleep.is_some()) {
-            self.asleep.take().map(|asleep| asleep.waker)
+    fn wake_if(&mut self, should_wake: impl FnOnce(&ParkedTask) -> bool) -> Option<Waker> {
+        if self.parked.as_ref().is_some_and(should_wake) || (self.closing.is_some() && self.parked.is_some()) {
+            self.parked.take().map(|parked| parked.waker)
         } else {
             None
         }
@@ -470,7 +470,7 @@ impl Outbox {
 
 /// Wakes after unlocking: the woken task needs the lock at once.
 fn wake_to_write(mut outbox: MutexGuard<'_, Outbox>) {
-    let waker = outbox.wake_if(|asleep| asleep.for_commands);
+    let waker = outbox.wake_if(|parked| parked.wake_on_commands);
     drop(outbox);
     wake(waker);
 }

@@ -7,11 +7,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::{Frame, LinkError, tcp};
 use crate::env::{ReadHalf, Stream, WriteHalf};
 use crate::protocol::auto_switch::{MasterFrame, SlaveFrame};
-use crate::protocol::ha::{Dialect, Epoch, FrameError, GREETING, Head, LeaderInfo, Report, Welcome};
+use crate::protocol::ha::{Dialect, Epoch, FrameError, GREETING, TransferHeader, LeaderInfo, Report, Welcome};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::Term;
 use crate::replication::epochs::Epochs;
-use crate::replication::sender::{Controlled, LogState};
+use crate::replication::sender::{ControllerModeState, LogState};
 
 /// A Java slave stops for ever at a frame that does not fit into its buffer of 4 MiB.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ const READ_BYTES: usize = 64 * 1024;
 const EMPTY_EPOCHS: i32 = 64;
 
 /// Whether a slave begins with something else than our greeting; reads nothing.
-pub async fn is_spoken_on(stream: &Stream) -> bool {
+pub async fn is_auto_switch_peer(stream: &Stream) -> bool {
     let mut first = [0];
     matches!(stream.peek(&mut first).await, Ok(1)) && first[0] != GREETING.to_be_bytes()[0]
 }
@@ -32,21 +32,21 @@ pub async fn is_spoken_on(stream: &Stream) -> bool {
 ///
 /// # Errors
 /// [`LinkError`] when it says something else, or leaves.
-pub async fn greet(
+pub async fn handshake(
     stream: Stream,
-    me: Controlled,
+    me: ControllerModeState,
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
     // Where it takes requests is known from the Controller, and not read here.
-    let reign = Some(LeaderInfo { term, requests: stream.remote() });
+    let leader_info = Some(LeaderInfo { term, requests: stream.remote() });
     let (reader, writer) = stream.into_split();
     let (mut reader, mut reports) = (Reader::new(reader), ReportSink { writer, bytes: Vec::new() });
     reports.write(SlaveFrame::Hello { broker: me.id, from_last_file: false, is_learner: me.is_learner }).await?;
     let MasterFrame::Welcome { end, epochs } = reader.next(MasterFrame::decode).await? else {
         return Err(FrameError::Greeting.into());
     };
-    let (confirmed, told) = Default::default();
-    Ok((Welcome { end, epochs, reign }, FrameSource { reader, confirmed, told }, reports))
+    let (confirmed, forwarded) = Default::default();
+    Ok((Welcome { end, epochs, reign: leader_info }, FrameSource { reader, confirmed, forwarded }, reports))
 }
 
 struct Reader {
@@ -66,7 +66,7 @@ impl Reader {
             }
             self.buffer.reserve(READ_BYTES);
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
-                return Err(LinkError::Ended);
+                return Err(LinkError::PeerClosed);
             }
         }
     }
@@ -109,15 +109,15 @@ impl FrameSink {
     #[must_use]
     pub fn new(writer: WriteHalf, log: &LogState) -> FrameSink {
         let mut sink = tcp::FrameSink::new(writer, Dialect::Java);
-        sink.put_with(|out| MasterFrame::Welcome { end: log.end, epochs: named_to_java(&log.epochs) }.encode(out));
-        let confirmed = log.controlled.map(|controlled| controlled.confirmed).unwrap_or_default();
+        sink.put_with(|out| MasterFrame::Welcome { end: log.end, epochs: epochs_for_java(&log.epochs) }.encode(out));
+        let confirmed = log.controller_mode.map(|controlled| controlled.confirmed).unwrap_or_default();
         FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirmed, next: None }
     }
 
     /// A confirmation goes as a heartbeat.
-    pub(super) fn put(&mut self, Frame { head, body }: Frame) {
-        self.confirmed = self.confirmed.max(head.confirms().unwrap_or_default());
-        let Some(at) = (if head.confirms().is_some() { self.next } else { Some(head.at) }) else { return };
+    pub(super) fn put(&mut self, Frame { header, body }: Frame) {
+        self.confirmed = self.confirmed.max(header.confirms().unwrap_or_default());
+        let Some(at) = (if header.confirms().is_some() { self.next } else { Some(header.at) }) else { return };
         let end = end_of(at, &body);
         self.next = Some(end);
         // Java notes the epoch of a heartbeat too, and never another one with the same start: it hears of none before its first byte.
@@ -129,7 +129,7 @@ impl FrameSink {
 }
 
 /// A Java slave without an epoch in common tries for ever. One that was master of an empty log has only an epoch that this log has replaced.
-fn named_to_java(epochs: &Epochs) -> Vec<Epoch> {
+fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
     let empty =
         (first.saturating_sub(EMPTY_EPOCHS).max(1)..first).map(|number| Epoch { number, start: PhysicalOffset(0) });
@@ -141,21 +141,21 @@ pub struct FrameSource {
     reader: Reader,
     /// Of the bytes that have come, and what was handed on of that.
     confirmed: PhysicalOffset,
-    told: PhysicalOffset,
+    forwarded: PhysicalOffset,
 }
 
 impl FrameSource {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
-        if self.told < self.confirmed {
-            self.told = self.confirmed;
-            return Ok(Frame { head: Head::confirming(self.told), body: bytes::Bytes::new() });
+        if self.forwarded < self.confirmed {
+            self.forwarded = self.confirmed;
+            return Ok(Frame { header: TransferHeader::confirming(self.forwarded), body: bytes::Bytes::new() });
         }
         let MasterFrame::Transfer { at, epoch, confirmed, bytes } = self.reader.next(MasterFrame::decode).await? else {
             return Err(FrameError::Greeting.into());
         };
         let at = at.max(PhysicalOffset(0));
         self.confirmed = confirmed.min(end_of(at, &bytes));
-        Ok(Frame { head: Head { epoch: epoch.number.max(0), at, length: bytes.len() }, body: bytes })
+        Ok(Frame { header: TransferHeader { epoch: epoch.number.max(0), at, length: bytes.len() }, body: bytes })
     }
 }
 

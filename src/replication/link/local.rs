@@ -12,36 +12,36 @@ use crate::protocol::ha::{Hello, Report, Welcome};
 const FRAMES_MAX: usize = 16;
 
 /// A follower of this process asks to be served.
-pub struct Call {
+pub struct ConnectRequest {
     /// Its greeting.
     pub hello: Hello,
     /// Where the leader's side is expected.
-    pub answer: oneshot::Sender<Answer>,
+    pub reply: oneshot::Sender<AcceptedLink>,
 }
 
 /// Where followers of the same process find a leader.
 #[derive(Clone)]
-pub struct LocalLink(Sender<Call>);
+pub struct LocalLink(Sender<ConnectRequest>);
 
 /// Calls that may wait; a group has a handful of members.
-const CALLS_MAX: usize = 16;
+const CONNECT_REQUESTS_MAX: usize = 16;
 
 impl LocalLink {
     /// A local link, and where its calls arrive.
     #[must_use]
-    pub fn new() -> (LocalLink, Receiver<Call>) {
-        let (calls, receiver) = mailbox::bounded(CALLS_MAX);
-        (LocalLink(calls), receiver)
+    pub fn new() -> (LocalLink, Receiver<ConnectRequest>) {
+        let (requests, receiver) = mailbox::bounded(CONNECT_REQUESTS_MAX);
+        (LocalLink(requests), receiver)
     }
 
     /// Asks the leader behind it to serve a follower.
     ///
     /// # Errors
-    /// [`LinkError::Ended`] when nobody leads there any more.
-    pub async fn call(&self, hello: Hello) -> Result<Answer, LinkError> {
-        let (answer, answered) = oneshot::channel();
-        self.0.send(Call { hello, answer }).await.map_err(|_| LinkError::Ended)?;
-        answered.await.map_err(|_| LinkError::Ended)
+    /// [`LinkError::PeerClosed`] when nobody leads there any more.
+    pub async fn connect(&self, hello: Hello) -> Result<AcceptedLink, LinkError> {
+        let (reply, response) = oneshot::channel();
+        self.0.send(ConnectRequest { hello, reply }).await.map_err(|_| LinkError::PeerClosed)?;
+        response.await.map_err(|_| LinkError::PeerClosed)
     }
 }
 
@@ -60,7 +60,7 @@ impl fmt::Debug for LocalLink {
 }
 
 /// The follower's side of a link that stands.
-pub struct Answer {
+pub struct AcceptedLink {
     /// The leader's greeting.
     pub welcome: Welcome,
     /// What the leader sends.
@@ -86,7 +86,7 @@ pub struct ReportSource {
 impl ReportSource {
     pub(super) async fn next(&mut self) -> Result<Report, LinkError> {
         loop {
-            self.reports.changed().await.map_err(|_| LinkError::Ended)?;
+            self.reports.changed().await.map_err(|_| LinkError::PeerClosed)?;
             if let Some(report) = *self.reports.borrow_and_update() {
                 return Ok(report);
             }
@@ -114,9 +114,9 @@ impl FrameSink {
         if self.pending.is_none() {
             return Ok(());
         }
-        let place = self.frames.reserve().await.map_err(|_| LinkError::Ended)?;
+        let permit = self.frames.reserve().await.map_err(|_| LinkError::PeerClosed)?;
         if let Some(frame) = self.pending.take() {
-            place.send(frame);
+            permit.send(frame);
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ pub struct FrameSource {
 
 impl FrameSource {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
-        self.frames.recv().await.ok_or(LinkError::Ended)
+        self.frames.recv().await.ok_or(LinkError::PeerClosed)
     }
 }
 
@@ -140,6 +140,6 @@ pub struct ReportSink {
 
 impl ReportSink {
     pub(super) fn send(&mut self, report: Report) -> Result<(), LinkError> {
-        self.reports.send(Some(report)).map_err(|_| LinkError::Ended)
+        self.reports.send(Some(report)).map_err(|_| LinkError::PeerClosed)
     }
 }

@@ -17,13 +17,13 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::protocol::ha::{FrameError, Head, Report};
+use crate::protocol::ha::{FrameError, TransferHeader, Report};
 
 /// A part of the log on its way; without bytes a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// Where it belongs.
-    pub head: Head,
+    pub header: TransferHeader,
     /// As many bytes as the head says.
     pub body: Bytes,
 }
@@ -33,7 +33,7 @@ pub struct Frame {
 pub enum LinkError {
     /// The other side closed it.
     #[error("the other side closed the link")]
-    Ended,
+    PeerClosed,
     /// The network did.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -43,7 +43,7 @@ pub enum LinkError {
 }
 
 /// Reports that reach a leader.
-pub enum Reports {
+pub enum ReportSource {
     /// Over the network.
     Tcp(tcp::ReportSource),
     /// The other side is a Java broker under a Controller.
@@ -52,22 +52,22 @@ pub enum Reports {
     Local(local::ReportSource),
 }
 
-impl Reports {
+impl ReportSource {
     /// The next report; waits for one.
     ///
     /// # Errors
     /// [`LinkError`] when none will come any more.
     pub async fn next(&mut self) -> Result<Report, LinkError> {
         match self {
-            Reports::Tcp(source) => source.next().await,
-            Reports::AutoSwitch(source) => source.next().await,
-            Reports::Local(source) => source.next().await,
+            ReportSource::Tcp(source) => source.next().await,
+            ReportSource::AutoSwitch(source) => source.next().await,
+            ReportSource::Local(source) => source.next().await,
         }
     }
 }
 
 /// Frames that leave a leader, one at a time.
-pub enum Frames {
+pub enum FrameSink {
     /// Over the network.
     Tcp(tcp::FrameSink),
     /// The other side is a Java broker under a Controller.
@@ -76,23 +76,23 @@ pub enum Frames {
     Local(local::FrameSink),
 }
 
-impl Frames {
+impl FrameSink {
     /// Whether the frame before has gone out.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         match self {
-            Frames::Tcp(sink) => sink.is_idle(),
-            Frames::AutoSwitch(java) => java.sink.is_idle(),
-            Frames::Local(sink) => sink.is_idle(),
+            FrameSink::Tcp(sink) => sink.is_idle(),
+            FrameSink::AutoSwitch(java) => java.sink.is_idle(),
+            FrameSink::Local(sink) => sink.is_idle(),
         }
     }
 
-    /// Takes a frame; [`Frames::flush`] sends it.
+    /// Takes a frame; [`FrameSink::flush`] sends it.
     pub fn put(&mut self, frame: Frame) {
         match self {
-            Frames::Tcp(sink) => sink.put(frame),
-            Frames::AutoSwitch(sink) => sink.put(frame),
-            Frames::Local(sink) => sink.put(frame),
+            FrameSink::Tcp(sink) => sink.put(frame),
+            FrameSink::AutoSwitch(sink) => sink.put(frame),
+            FrameSink::Local(sink) => sink.put(frame),
         }
     }
 
@@ -102,9 +102,9 @@ impl Frames {
     /// [`LinkError`] when the link is gone.
     pub async fn flush(&mut self) -> Result<(), LinkError> {
         match self {
-            Frames::Tcp(sink) => sink.flush().await,
-            Frames::AutoSwitch(java) => java.sink.flush().await,
-            Frames::Local(sink) => sink.flush().await,
+            FrameSink::Tcp(sink) => sink.flush().await,
+            FrameSink::AutoSwitch(java) => java.sink.flush().await,
+            FrameSink::Local(sink) => sink.flush().await,
         }
     }
 }

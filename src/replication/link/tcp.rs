@@ -9,17 +9,17 @@ use tokio::net::TcpListener;
 
 use super::{Frame, LinkError};
 use crate::env::mailbox::Receiver;
-use crate::env::{Acceptor, Places, ReadHalf, Stream, WriteHalf};
+use crate::env::{Acceptor, ConnectionLimit, ReadHalf, Stream, WriteHalf};
 use crate::protocol::ha::{
-    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Head, Hello, Report, WELCOME_BYTES,
+    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, TransferHeader, Hello, Report, WELCOME_BYTES,
     WELCOME_TERM_BYTES, Welcome,
 };
 
 /// Room for reports: a leader reads many at a time.
-const REPORTS_BYTES: usize = 1_024;
+const REPORT_BUFFER_BYTES: usize = 1_024;
 
 /// What a follower reads at a time at least.
-const FRAMES_BYTES: usize = 64 * 1024;
+const FRAME_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Bytes of Java's first report, and of our greeting up to where it can be told apart.
 const FIRST_BYTES: usize = 8;
@@ -29,26 +29,26 @@ pub enum Listener {
     /// A port of the broker alone.
     Port(TcpListener),
     /// Somebody else accepts on the port, keeps what is for others, and hands the rest on with nothing read of it.
-    Handed(Receiver<Stream>),
+    Forwarded(Receiver<Stream>),
 }
 
 impl Listener {
     /// Accepts followers of `owner`; each has one of the places.
-    pub(in crate::replication) fn accept(self, owner: &Arc<str>, places: &Arc<Places>) -> Acceptor {
+    pub(in crate::replication) fn accept(self, owner: &Arc<str>, connection_limit: &Arc<ConnectionLimit>) -> Acceptor {
         match self {
-            Listener::Port(port) => Acceptor::new(port, owner, places),
-            Listener::Handed(connections) => Acceptor::handed(connections, owner, places),
+            Listener::Port(port) => Acceptor::new(port, owner, connection_limit),
+            Listener::Forwarded(connections) => Acceptor::from_handoff(connections, owner, connection_limit),
         }
     }
 }
 
 /// How a follower introduced itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Introduction {
+pub enum FollowerHello {
     /// A Java slave, by its first report.
     Java(Report),
     /// A broker of ours.
-    Ours(Hello),
+    Native(Hello),
     /// A broker of ours that is never to be elected.
     Learner(Hello),
 }
@@ -57,62 +57,62 @@ pub enum Introduction {
 ///
 /// # Errors
 /// [`LinkError`] when it says something else, or nothing and leaves.
-pub async fn introduction(reader: &mut ReadHalf) -> Result<Introduction, LinkError> {
+pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
     let mut bytes = [0; HELLO_BYTES];
-    reader.read_exact(&mut bytes[..FIRST_BYTES]).await.map_err(ended)?;
+    reader.read_exact(&mut bytes[..FIRST_BYTES]).await.map_err(to_link_error)?;
     if bytes[..4] != GREETING.to_be_bytes() {
-        let report = Report::decode(Dialect::Java, &bytes).ok_or(LinkError::Ended)?;
-        return Ok(Introduction::Java(report));
+        let report = Report::decode(Dialect::Java, &bytes).ok_or(LinkError::PeerClosed)?;
+        return Ok(FollowerHello::Java(report));
     }
-    reader.read_exact(&mut bytes[FIRST_BYTES..]).await.map_err(ended)?;
+    reader.read_exact(&mut bytes[FIRST_BYTES..]).await.map_err(to_link_error)?;
     let term = match Hello::has_term(&bytes)? {
         false => None,
-        true => Some(exactly::<HELLO_TERM_BYTES>(reader).await?),
+        true => Some(read_array::<HELLO_TERM_BYTES>(reader).await?),
     };
     let hello = Hello::decode(&bytes, term);
-    Ok(if Hello::is_of_learner(&bytes) { Introduction::Learner(hello) } else { Introduction::Ours(hello) })
+    Ok(if Hello::is_learner(&bytes) { FollowerHello::Learner(hello) } else { FollowerHello::Native(hello) })
 }
 
 /// How a leader answered a greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answered {
+pub enum HandshakeResponse {
     /// A Java master took it for a report; the bytes begin its first frame.
     Java(BytesMut),
     /// A broker of ours.
-    Ours(Welcome),
+    Native(Welcome),
 }
 
 /// Greets the leader and waits for its first words.
 ///
 /// # Errors
 /// [`LinkError`] when the link ends before.
-pub async fn greet(stream: &mut Stream, hello: &[u8]) -> Result<Answered, LinkError> {
+pub async fn handshake(stream: &mut Stream, hello: &[u8]) -> Result<HandshakeResponse, LinkError> {
     // In one write: a Java master takes the last eight bytes of what it reads at once for the offset to begin with.
     stream.write_all(hello).await?;
-    let mut head = [0; WELCOME_BYTES];
-    stream.read_exact(&mut head[..4]).await.map_err(ended)?;
-    if head[..4] != GREETING.to_be_bytes() {
-        return Ok(Answered::Java(BytesMut::from(&head[..4])));
+    let mut header = [0; WELCOME_BYTES];
+    stream.read_exact(&mut header[..4]).await.map_err(to_link_error)?;
+    if header[..4] != GREETING.to_be_bytes() {
+        return Ok(HandshakeResponse::Java(BytesMut::from(&header[..4])));
     }
-    stream.read_exact(&mut head[4..]).await.map_err(ended)?;
-    let (count, has_term) = Welcome::epochs_in(&head)?;
-    let reign = match has_term {
+    stream.read_exact(&mut header[4..]).await.map_err(to_link_error)?;
+    let (count, has_term) = Welcome::epochs_in(&header)?;
+    let leader_info = match has_term {
         false => None,
-        true => Some(exactly::<WELCOME_TERM_BYTES>(stream).await?),
+        true => Some(read_array::<WELCOME_TERM_BYTES>(stream).await?),
     };
     let mut epochs = vec![0; count * EPOCH_BYTES];
-    stream.read_exact(&mut epochs).await.map_err(ended)?;
-    Ok(Answered::Ours(Welcome::decode(&head, reign.as_ref(), &epochs)))
+    stream.read_exact(&mut epochs).await.map_err(to_link_error)?;
+    Ok(HandshakeResponse::Native(Welcome::decode(&header, leader_info.as_ref(), &epochs)))
 }
 
-async fn exactly<const BYTES: usize>(reader: &mut (impl AsyncReadExt + Unpin)) -> Result<[u8; BYTES], LinkError> {
+async fn read_array<const BYTES: usize>(reader: &mut (impl AsyncReadExt + Unpin)) -> Result<[u8; BYTES], LinkError> {
     let mut bytes = [0; BYTES];
-    reader.read_exact(&mut bytes).await.map_err(ended)?;
+    reader.read_exact(&mut bytes).await.map_err(to_link_error)?;
     Ok(bytes)
 }
 
-fn ended(error: io::Error) -> LinkError {
-    if error.kind() == io::ErrorKind::UnexpectedEof { LinkError::Ended } else { error.into() }
+fn to_link_error(error: io::Error) -> LinkError {
+    if error.kind() == io::ErrorKind::UnexpectedEof { LinkError::PeerClosed } else { error.into() }
 }
 
 /// Reports from the network.
@@ -136,9 +136,9 @@ impl ReportSource {
                 self.buffer.advance(self.dialect.report_bytes());
                 return Ok(report);
             }
-            self.buffer.reserve(REPORTS_BYTES);
+            self.buffer.reserve(REPORT_BUFFER_BYTES);
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
-                return Err(LinkError::Ended);
+                return Err(LinkError::PeerClosed);
             }
         }
     }
@@ -148,8 +148,8 @@ impl ReportSource {
 pub struct FrameSink {
     writer: WriteHalf,
     dialect: Dialect,
-    head: Vec<u8>,
-    head_sent: usize,
+    header: Vec<u8>,
+    header_sent: usize,
     body: Bytes,
 }
 
@@ -157,17 +157,17 @@ impl FrameSink {
     /// After the greetings.
     #[must_use]
     pub fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
-        FrameSink { writer, dialect, head: Vec::new(), head_sent: 0, body: Bytes::new() }
+        FrameSink { writer, dialect, header: Vec::new(), header_sent: 0, body: Bytes::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.head_sent == self.head.len() && self.body.is_empty()
+        self.header_sent == self.header.len() && self.body.is_empty()
     }
 
     pub(super) fn put(&mut self, frame: Frame) {
         let dialect = self.dialect;
-        self.put_with(|head| {
-            frame.head.encode(dialect, head);
+        self.put_with(|header| {
+            frame.header.encode(dialect, header);
             frame.body
         });
     }
@@ -175,21 +175,21 @@ impl FrameSink {
     /// `encode` writes the head and returns the body.
     pub(super) fn put_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Bytes) {
         assert!(self.is_idle(), "one frame at a time");
-        self.head.clear();
-        self.head_sent = 0;
-        self.body = encode(&mut self.head);
+        self.header.clear();
+        self.header_sent = 0;
+        self.body = encode(&mut self.header);
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), LinkError> {
         while !self.is_idle() {
-            let parts = [IoSlice::new(&self.head[self.head_sent..]), IoSlice::new(&self.body)];
+            let parts = [IoSlice::new(&self.header[self.header_sent..]), IoSlice::new(&self.body)];
             let written = self.writer.write_vectored(&parts).await?;
             if written == 0 {
-                return Err(LinkError::Ended);
+                return Err(LinkError::PeerClosed);
             }
-            let of_head = written.min(self.head.len() - self.head_sent);
-            self.head_sent += of_head;
-            self.body.advance(written - of_head);
+            let header_written = written.min(self.header.len() - self.header_sent);
+            self.header_sent += header_written;
+            self.body.advance(written - header_written);
         }
         Ok(())
     }
@@ -211,20 +211,20 @@ impl FrameSource {
 
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
         loop {
-            let size = self.dialect.head_bytes();
-            let missing = match Head::decode(self.dialect, &self.buffer)? {
-                Some(head) if self.buffer.len() >= size + head.length => {
+            let size = self.dialect.header_bytes();
+            let missing = match TransferHeader::decode(self.dialect, &self.buffer)? {
+                Some(header) if self.buffer.len() >= size + header.length => {
                     self.buffer.advance(size);
-                    let body = self.buffer.split_to(head.length).freeze();
-                    return Ok(Frame { head, body });
+                    let body = self.buffer.split_to(header.length).freeze();
+                    return Ok(Frame { header, body });
                 }
-                Some(head) => size + head.length - self.buffer.len(),
+                Some(header) => size + header.length - self.buffer.len(),
                 None => size,
             };
             // The announced length is not allocated before bytes come: at most as much again as is there.
-            self.buffer.reserve(missing.min(self.buffer.len()).max(FRAMES_BYTES));
+            self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
-                return Err(LinkError::Ended);
+                return Err(LinkError::PeerClosed);
             }
         }
     }

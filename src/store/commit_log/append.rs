@@ -14,18 +14,18 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::prepared::Prepared;
+use super::prepared::PreparedMessages;
 use crate::env::File;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties;
 use crate::protocol::record::{self, BLANK_SIZE, NewRecord};
 use crate::store::consume_queue::lite;
 use crate::store::consume_queue::queue::Queue;
-use crate::store::dispatch::dispatcher::Digest;
+use crate::store::dispatch::dispatcher::DispatchDigest;
 use crate::store::error::{AppendError, Error};
 use crate::store::files::layout;
 use crate::store::message::{Append, Appended, Entry, NewMessage};
-use crate::store::replica::append::Piece;
+use crate::store::replica::append::ReplicatedChunk;
 use crate::store::retention::admission::Admission;
 use crate::store::retention::disk_limits::Priority;
 use crate::store::shared::Shared;
@@ -39,20 +39,20 @@ pub(crate) struct Chunk {
     pub(crate) bytes: Bytes,
     /// The queues of its records, in order, as far as they are known: of ten thousand topics each look-up takes what it reads
     /// from memory, not from the cache.
-    pub(crate) places: VecDeque<Place>,
+    pub(crate) assignments: VecDeque<QueueAssignment>,
     /// Of those that dispatch need not read, in order.
-    pub(crate) digested: VecDeque<Digested>,
+    pub(crate) digested: VecDeque<DigestedRecord>,
 }
 
 impl Chunk {
     /// Bytes whose queues are to be looked up.
     pub(crate) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
-        Chunk { start, bytes, places: VecDeque::new(), digested: VecDeque::new() }
+        Chunk { start, bytes, assignments: VecDeque::new(), digested: VecDeque::new() }
     }
 }
 
 /// What a record was given before it was written.
-pub(crate) struct Place {
+pub(crate) struct QueueAssignment {
     /// Where the record starts.
     pub(crate) position: PhysicalOffset,
     pub(crate) queue: Arc<Queue>,
@@ -60,22 +60,22 @@ pub(crate) struct Place {
 }
 
 /// All that dispatch needs of a record beside its place.
-pub(crate) struct Digested {
+pub(crate) struct DigestedRecord {
     pub(crate) position: PhysicalOffset,
     pub(crate) size: i32,
     pub(crate) store_time: Millis,
-    pub(crate) digest: Digest,
+    pub(crate) digest: DispatchDigest,
 }
 
 /// What a batch became.
-pub(crate) struct Outcome {
+pub(crate) struct AppendOutcome {
     pub(crate) results: Vec<Result<Appended, AppendError>>,
     /// What was written, in order.
     pub(crate) chunks: SmallVec<[Chunk; 1]>,
     /// Why not everything was.
     pub(crate) failure: Option<Error>,
     /// End of the last record that lacks a sector.
-    pub(crate) lacking: Option<PhysicalOffset>,
+    pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
 /// The end of the log: the only place that writes it.
@@ -86,20 +86,20 @@ pub(crate) struct Writer {
     buffer: BytesMut,
     end: PhysicalOffset,
     /// A failed write may have left bytes here; they must go before anything is written again.
-    leftover: Option<(PhysicalOffset, usize)>,
+    failed_write: Option<(PhysicalOffset, usize)>,
     /// Start of the newest file that is known to be there.
     prepared: Option<i64>,
 }
 
 /// Records of one file that are encoded and not yet written.
-struct Draft {
+struct PendingWrite {
     /// Where their results begin.
-    first: usize,
+    first_result: usize,
     /// Assigned numbers, to be taken back should the write fail.
-    places: Vec<Place>,
-    digested: Vec<Digested>,
+    assignments: Vec<QueueAssignment>,
+    digested: Vec<DigestedRecord>,
     /// A record of the newest entry does.
-    lacks_sector: bool,
+    has_zero_sector: bool,
 }
 
 fn check_queue(record: &NewRecord<'_>) -> Result<(), AppendError> {
@@ -124,7 +124,7 @@ impl Writer {
         // Recovery leaves the file that holds the end, if there is one, and no later file.
         let base = shared.log.base_of(end);
         let prepared = if base < end.0 { Some(base) } else { None };
-        Writer { shared, file: None, buffer: BytesMut::new(), end, leftover: None, prepared }
+        Writer { shared, file: None, buffer: BytesMut::new(), end, failed_write: None, prepared }
     }
 
     /// The end of the log.
@@ -133,13 +133,13 @@ impl Writer {
     }
 
     /// The file to make before it is needed: the one of the end, or from the middle of a file on the next.
-    pub(crate) fn file_wanted(&self) -> Option<i64> {
+    pub(crate) fn file_to_preallocate(&self) -> Option<i64> {
         let base = self.shared.log.base_of(self.end);
-        let is_there = |base| self.prepared.is_some_and(|prepared| prepared >= base);
+        let exists = |base| self.prepared.is_some_and(|prepared| prepared >= base);
         let next = base + self.shared.log.segment_bytes();
-        match is_there(base) {
+        match exists(base) {
             false => Some(base),
-            true if self.end.0 - base > self.shared.log.segment_bytes() / 2 && !is_there(next) => Some(next),
+            true if self.end.0 - base > self.shared.log.segment_bytes() / 2 && !exists(next) => Some(next),
             true => None,
         }
     }
@@ -161,19 +161,19 @@ impl Writer {
         entry: &dyn Fn(usize) -> Entry<'a>,
         (admission, priority): (&Admission, &dyn Fn(usize) -> Priority),
         now: Millis,
-    ) -> Outcome {
+    ) -> AppendOutcome {
         let results = Vec::with_capacity(count);
-        let mut outcome = Outcome { results, chunks: SmallVec::new(), failure: None, lacking: None };
-        outcome.failure = self.erase_leftover().err();
-        let mut draft = self.make_room((0..count).map(entry));
+        let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
+        outcome.failure = self.erase_failed_write().err();
+        let mut pending = self.begin_batch((0..count).map(entry));
         let body_max = self.shared.settings().max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
-            let (numbered, body_max) = match entry {
-                Entry::Messages(append) => (lite::numbered(&self.shared, append), body_max),
-                Entry::Copies(append) => (lite::numbered(&self.shared, append), usize::MAX),
+            let (with_lite_offsets, body_max) = match entry {
+                Entry::Messages(append) => (lite::with_queue_offsets(&self.shared, append), body_max),
+                Entry::Copies(append) => (lite::with_queue_offsets(&self.shared, append), usize::MAX),
                 Entry::Prepared { .. } => (None, body_max),
             };
-            let entry = numbered.as_ref().map_or(entry, Entry::Messages);
+            let entry = with_lite_offsets.as_ref().map_or(entry, Entry::Messages);
             let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
             let size = match admitted.and_then(|()| self.check(&entry, body_max)) {
                 Ok(size) => size,
@@ -183,8 +183,8 @@ impl Writer {
                 }
             };
             if outcome.failure.is_none() && !self.fits(size) {
-                self.end_file();
-                self.write(&mut draft, &mut outcome, true);
+                self.write_end_of_file_blank();
+                self.write(&mut pending, &mut outcome, true);
             }
             if outcome.failure.is_some() {
                 // The true reason is filled in below, for all that were not written.
@@ -193,17 +193,17 @@ impl Writer {
             }
             outcome.results.push(Ok(match &entry {
                 Entry::Messages(append) | Entry::Copies(append) => {
-                    self.encode(append, numbered.is_some(), now, &mut draft)
+                    self.encode(append, with_lite_offsets.is_some(), now, &mut pending)
                 }
-                Entry::Prepared { topic, shared, messages } => {
-                    self.encode_prepared((topic, shared, messages), now, &mut draft)
+                Entry::Prepared { topic, template, messages } => {
+                    self.encode_prepared((topic, template, messages), now, &mut pending)
                 }
             }));
-            if std::mem::take(&mut draft.lacks_sector) {
-                outcome.lacking = Some(self.position());
+            if std::mem::take(&mut pending.has_zero_sector) {
+                outcome.zero_sector_end = Some(self.position());
             }
         }
-        self.write(&mut draft, &mut outcome, false);
+        self.write(&mut pending, &mut outcome, false);
         if let Some(failure) = &outcome.failure {
             let reason = failure.to_string();
             let reason =
@@ -215,22 +215,22 @@ impl Writer {
     }
 
     /// Takes the memory that a batch needs at once.
-    fn make_room<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> Draft {
+    fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
-            entry.each_record(|record| {
+            entry.for_each_record(|record| {
                 bytes += record::size_of(record);
                 records += 1;
             });
         }
         // So that the memory of the last write, which is still in the cache, can be used again.
-        self.shared.log.newest.forget();
+        self.shared.log.tail_cache.clear();
         self.buffer.reserve(bytes);
-        Draft {
-            first: 0,
-            places: Vec::with_capacity(records),
+        PendingWrite {
+            first_result: 0,
+            assignments: Vec::with_capacity(records),
             digested: Vec::with_capacity(records),
-            lacks_sector: false,
+            has_zero_sector: false,
         }
     }
 
@@ -244,17 +244,17 @@ impl Writer {
                     size += checked_size(&record, body_max)?;
                 }
             }
-            Entry::Prepared { shared, messages, .. } => {
-                check_queue(shared)?;
-                for (record, _) in messages.records(shared) {
+            Entry::Prepared { template, messages, .. } => {
+                check_queue(template)?;
+                for (record, _) in messages.records(template) {
                     size += checked_size(&record, body_max)?;
                 }
             }
         }
-        let file = usize::try_from(self.shared.log.segment_bytes()).unwrap_or(usize::MAX);
+        let file_bytes = usize::try_from(self.shared.log.segment_bytes()).unwrap_or(usize::MAX);
         match size {
             0 => Err(AppendError::Empty),
-            _ if size + BLANK_SIZE > file => Err(AppendError::MessageTooLarge { size, max: file - BLANK_SIZE }),
+            _ if size + BLANK_SIZE > file_bytes => Err(AppendError::MessageTooLarge { size, max: file_bytes - BLANK_SIZE }),
             _ => Ok(size),
         }
     }
@@ -264,7 +264,7 @@ impl Writer {
         self.end + i64::try_from(self.buffer.len()).unwrap_or(0)
     }
 
-    fn remaining(&self) -> i64 {
+    fn remaining_in_file(&self) -> i64 {
         let position = self.position();
         // Right after a full file the position is the start of one that is still empty.
         self.shared.log.base_of(position) + self.shared.log.segment_bytes() - position.0
@@ -272,37 +272,37 @@ impl Writer {
 
     /// Whether a record fits, with the blank that must follow the last one.
     fn fits(&self, size: usize) -> bool {
-        i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining())
+        i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining_in_file())
     }
 
-    fn end_file(&mut self) {
-        let remaining = i32::try_from(self.remaining()).unwrap_or(i32::MAX);
+    fn write_end_of_file_blank(&mut self) {
+        let remaining = i32::try_from(self.remaining_in_file()).unwrap_or(i32::MAX);
         self.buffer.extend_from_slice(&record::blank(remaining));
     }
 
-    fn encode(&mut self, append: &Append, is_lite: bool, now: Millis, draft: &mut Draft) -> Appended {
+    fn encode(&mut self, append: &Append, is_lite: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
         let mut physical = SmallVec::with_capacity(append.messages.len());
         let mut first = QueueOffset(0);
         for message in &append.messages {
             let mut offset = QueueOffset(0);
             let position = self.position();
-            if message.has_place() {
+            if message.has_queue_offset() {
                 let name = || Arc::clone(&message.topic);
                 let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
                 offset = queue.assign();
-                draft.places.push(Place { position, queue, offset });
+                pending.assignments.push(QueueAssignment { position, queue, offset });
                 if is_lite && let Some(queue) = lite::queue_for(&self.shared, message) {
-                    draft.places.push(Place { position, offset: queue.assign(), queue });
+                    pending.assignments.push(QueueAssignment { position, offset: queue.assign(), queue });
                 }
             }
             if physical.is_empty() {
                 first = offset;
             }
-            self.put((&message.as_record(), record::body_crc(&message.body)), offset, now, draft);
-            if message.has_place()
-                && let Some(digest) = Digest::of(&message.topic, &message.properties)
+            self.encode_record((&message.as_record(), record::body_crc(&message.body)), offset, now, pending);
+            if message.has_queue_offset()
+                && let Some(digest) = DispatchDigest::new(&message.topic, &message.properties)
             {
-                draft.digested.push(self.digested(position, now, digest));
+                pending.digested.push(self.digest_last_record(position, now, digest));
             }
             physical.push(position);
         }
@@ -311,101 +311,101 @@ impl Writer {
 
     fn encode_prepared(
         &mut self,
-        (topic, shared, messages): (&Arc<str>, &NewRecord<'_>, &Prepared),
+        (topic, template, messages): (&Arc<str>, &NewRecord<'_>, &PreparedMessages),
         store_time: Millis,
-        draft: &mut Draft,
+        pending: &mut PendingWrite,
     ) -> Appended {
-        let queue = self.shared.queues.get_or_create(topic, shared.queue_id, || Arc::clone(topic));
-        let records = messages.records(shared);
+        let queue = self.shared.queues.get_or_create(topic, template.queue_id, || Arc::clone(topic));
+        let records = messages.records(template);
         let (first, queues) = (queue.assign_many(records.len()), std::iter::repeat_n(queue, records.len()));
         let mut physical = SmallVec::with_capacity(records.len());
-        for (number, ((record, message), queue)) in (0..).zip(records.zip(queues)) {
-            let (position, offset) = (self.position(), first + number);
-            self.put((&record, message.crc), offset, store_time, draft);
-            draft.places.push(Place { position, queue, offset });
-            draft.digested.push(self.digested(position, store_time, message.digest.clone()));
+        for (index, ((record, message), queue)) in (0..).zip(records.zip(queues)) {
+            let (position, offset) = (self.position(), first + index);
+            self.encode_record((&record, message.crc), offset, store_time, pending);
+            pending.assignments.push(QueueAssignment { position, queue, offset });
+            pending.digested.push(self.digest_last_record(position, store_time, message.digest.clone()));
             physical.push(position);
         }
         Appended { queue_offset: first, physical, end: self.position(), store_time }
     }
 
     /// Of the record that was encoded last.
-    fn digested(&self, position: PhysicalOffset, store_time: Millis, digest: Digest) -> Digested {
+    fn digest_last_record(&self, position: PhysicalOffset, store_time: Millis, digest: DispatchDigest) -> DigestedRecord {
         // A record is at most a commit log file long.
         let size = i32::try_from(self.position() - position).unwrap_or(i32::MAX);
-        Digested { position, size, store_time, digest }
+        DigestedRecord { position, size, store_time, digest }
     }
 
     /// Encodes one record behind the others.
-    fn put(&mut self, (record, crc): (&NewRecord<'_>, u32), offset: QueueOffset, now: Millis, draft: &mut Draft) {
+    fn encode_record(&mut self, (record, crc): (&NewRecord<'_>, u32), offset: QueueOffset, now: Millis, pending: &mut PendingWrite) {
         let (start, position) = (self.buffer.len(), self.position());
         let encoded = record::encode_with_crc(record, crc, &mut self.buffer);
         assert!(encoded.is_ok(), "the lengths were checked");
         record::patch(&mut self.buffer[start..], offset, position, now);
-        draft.lacks_sector |=
-            super::record::texts_lack_sector(self.position(), record.topic.as_bytes(), record.properties);
+        pending.has_zero_sector |=
+            super::record::topic_or_properties_have_zero_sector(self.position(), record.topic.as_bytes(), record.properties);
     }
 
     /// Writes the draft; with `rolls` the file is full and the log goes on in the next one.
-    fn write(&mut self, draft: &mut Draft, outcome: &mut Outcome, rolls: bool) {
+    fn write(&mut self, pending: &mut PendingWrite, outcome: &mut AppendOutcome, rolls_file: bool) {
         if self.buffer.is_empty() {
             return;
         }
         let start = self.end;
         let bytes = self.buffer.split().freeze();
-        match self.extend(&bytes, rolls) {
+        match self.write_at_end(&bytes, rolls_file) {
             Ok(()) => {
-                self.shared.log.newest.keep(start, &bytes);
-                let places = std::mem::take(&mut draft.places).into();
-                let digested = std::mem::take(&mut draft.digested).into();
-                outcome.chunks.push(Chunk { start, bytes, places, digested });
+                self.shared.log.tail_cache.set(start, &bytes);
+                let assignments = std::mem::take(&mut pending.assignments).into();
+                let digested = std::mem::take(&mut pending.digested).into();
+                outcome.chunks.push(Chunk { start, bytes, assignments, digested });
             }
             Err(error) => {
-                draft.places.drain(..).rev().for_each(|place| place.queue.unassign(place.offset));
-                let unwritten = outcome.results[draft.first..].iter_mut().filter(|result| result.is_ok());
+                pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign(assignment.offset));
+                let unwritten = outcome.results[pending.first_result..].iter_mut().filter(|result| result.is_ok());
                 unwritten.for_each(|result| *result = Err(AppendError::NotWritable));
                 outcome.failure = Some(error);
             }
         }
-        draft.first = outcome.results.len();
+        pending.first_result = outcome.results.len();
     }
 
     /// Writes at the end of the log, which moves on only when all of it was written; with `rolls` to the next file.
-    fn extend(&mut self, bytes: &[u8], rolls: bool) -> Result<(), Error> {
+    fn write_at_end(&mut self, bytes: &[u8], rolls_file: bool) -> Result<(), Error> {
         let start = self.end;
         if let Err(error) = self.write_bytes(start, bytes) {
-            self.leftover = Some((start, bytes.len()));
+            self.failed_write = Some((start, bytes.len()));
             // Tried at once; while it does not work, nothing is written.
-            if let Err(error) = self.erase_leftover() {
+            if let Err(error) = self.erase_failed_write() {
                 tracing::warn!(%error, "bytes of a failed write are still in the log file");
             }
             return Err(error);
         }
         let base = self.shared.log.base_of(start);
         let written = start + i64::try_from(bytes.len()).unwrap_or(0);
-        self.end = if rolls { PhysicalOffset(base + self.shared.log.segment_bytes()) } else { written };
+        self.end = if rolls_file { PhysicalOffset(base + self.shared.log.segment_bytes()) } else { written };
         self.shared.log.set_written(self.end);
         Ok(())
     }
 
     /// Writes records of a master.
-    pub(crate) fn append_piece(&mut self, piece: &Piece) -> Result<(), Error> {
-        assert_eq!(piece.start, self.end, "a copy has no holes");
-        self.erase_leftover()?;
-        self.extend(&piece.bytes, piece.ends_file)
+    pub(crate) fn append_replicated(&mut self, chunk: &ReplicatedChunk) -> Result<(), Error> {
+        assert_eq!(chunk.start, self.end, "a copy has no holes");
+        self.erase_failed_write()?;
+        self.write_at_end(&chunk.bytes, chunk.ends_file)
     }
 
     /// The log was cut back; what stood behind its end is erased.
-    pub(crate) fn cut_back(&mut self, end: PhysicalOffset) {
+    pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
         *self = Writer::new(Arc::clone(&self.shared), end);
     }
 
     /// A log without a byte begins at the start of another file. One that was made for its old beginning goes, or it would
     /// stand before a hole.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
-        self.erase_leftover()?;
+        self.erase_failed_write()?;
         self.shared.log.remove(self.shared.log.base_of(self.end))?;
-        self.shared.log.set_first(start);
+        self.shared.log.set_start(start);
         self.shared.log.set_written(start);
         self.end = start;
         self.file = None;
@@ -416,18 +416,18 @@ impl Writer {
     fn write_bytes(&mut self, start: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
         let base = self.shared.log.base_of(start);
         let file = self.file_at(base)?;
-        let within = (start.0 - base).unsigned_abs();
-        file.write_all_at(within, bytes).map_err(|error| Error::io("write", &self.shared.log.path_of(base))(error))
+        let file_offset = (start.0 - base).unsigned_abs();
+        file.write_all_at(file_offset, bytes).map_err(|error| Error::io("write", &self.shared.log.path_of(base))(error))
     }
 
     fn file_at(&mut self, base: i64) -> Result<Arc<dyn File>, Error> {
-        if let Some((open, file)) = &self.file
-            && *open == base
+        if let Some((open_base, file)) = &self.file
+            && *open_base == base
         {
             return Ok(Arc::clone(file));
         }
-        let is_there = self.prepared.is_some_and(|prepared| prepared >= base);
-        let file = if is_there { self.shared.log.open(base)? } else { self.shared.log.create(base)? };
+        let exists = self.prepared.is_some_and(|prepared| prepared >= base);
+        let file = if exists { self.shared.log.open(base)? } else { self.shared.log.create(base)? };
         self.prepared(base);
         self.file = Some((base, Arc::clone(&file)));
         Ok(file)
@@ -435,13 +435,13 @@ impl Writer {
 
     /// A failed write may have stored complete records that nobody was told of; after a crash they would come to life
     /// among later ones.
-    fn erase_leftover(&mut self) -> Result<(), Error> {
-        let Some((start, len)) = self.leftover else { return Ok(()) };
+    fn erase_failed_write(&mut self) -> Result<(), Error> {
+        let Some((start, len)) = self.failed_write else { return Ok(()) };
         let base = self.shared.log.base_of(start);
         let file = self.file_at(base)?;
-        let within = (start.0 - base).unsigned_abs();
-        file.zero(within, len as u64).map_err(Error::io("erase", &self.shared.log.path_of(base)))?;
-        self.leftover = None;
+        let file_offset = (start.0 - base).unsigned_abs();
+        file.zero(file_offset, len as u64).map_err(Error::io("erase", &self.shared.log.path_of(base)))?;
+        self.failed_write = None;
         Ok(())
     }
 }

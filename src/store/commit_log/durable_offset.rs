@@ -12,14 +12,14 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
 /// So often, at least.
-pub(super) const NOTED_BYTES: i64 = 64 << 20;
+pub(super) const SAVE_INTERVAL_BYTES: i64 = 64 << 20;
 
 pub(crate) fn path(store: &StoreOptions) -> PathBuf {
     store.root.join("durable")
 }
 
 /// Writes it down, durably.
-pub(crate) fn note(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
+pub(crate) fn save(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
     let position = position.0.to_be_bytes();
     let content = [&position[..], &crc32fast::hash(&position).to_be_bytes()].concat();
     disk.replace(path, &content, None).map_err(Error::io("write", path))
@@ -32,11 +32,11 @@ pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<PhysicalOffset, Error
     }
     let content = disk.read(path).map_err(Error::io("read", path))?;
     let Some((position, crc)) = content.split_first_chunk::<8>() else { return Ok(PhysicalOffset(0)) };
-    let is_whole = crc == crc32fast::hash(position).to_be_bytes();
-    Ok(PhysicalOffset(if is_whole { i64::from_be_bytes(*position) } else { 0 }))
+    let is_valid = crc == crc32fast::hash(position).to_be_bytes();
+    Ok(PhysicalOffset(if is_valid { i64::from_be_bytes(*position) } else { 0 }))
 }
 
 /// The log ends at `end` now: what is written behind it is not durable.
 pub(crate) fn lower(disk: &dyn Disk, path: &Path, end: PhysicalOffset) -> Result<(), Error> {
-    if load(disk, path)? > end { note(disk, path, end) } else { Ok(()) }
+    if load(disk, path)? > end { save(disk, path, end) } else { Ok(()) }
 }

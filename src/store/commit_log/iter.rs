@@ -4,8 +4,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use super::record::{self, Found};
-use super::segments::Patience;
+use super::record::{self, RecordParseResult};
+use super::segments::ReadMode;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::error::{Error, ReadError};
@@ -23,22 +23,22 @@ impl View {
     /// Always [`ReadError::WouldBlock`] without patience; a failed read.
     pub fn walk(
         &self,
-        part: Range<PhysicalOffset>,
-        bytes: i64,
-        patience: Patience,
-        each: &mut dyn FnMut(&RecordView<'_>),
+        range: Range<PhysicalOffset>,
+        max_bytes: i64,
+        read_mode: ReadMode,
+        visit: &mut dyn FnMut(&RecordView<'_>),
     ) -> Result<PhysicalOffset, ReadError> {
-        if patience == Patience::CachedOnly {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let from = part.start.max(self.log_range().0);
-        let next = walk(&self.shared, from, part.end, |record| {
-            each(record);
-            if record.physical_offset - from < bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let from = range.start.max(self.log_range().0);
+        let next = walk(&self.shared, from, range.end, |record| {
+            visit(record);
+            if record.physical_offset - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         // Retention may have been faster; else no step forward means that nothing whole is left.
         let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
-        Ok(if next > from { next } else { part.end })
+        Ok(if next > from { next } else { range.end })
     }
 }
 
@@ -48,48 +48,48 @@ pub(crate) fn walk(
     shared: &Shared,
     from: PhysicalOffset,
     to: PhysicalOffset,
-    mut each: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
+    mut visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
 ) -> Result<PhysicalOffset, Error> {
     let (mut position, mut window) = (from, Bytes::new());
     while position < to {
-        let next = match record::find(&window, position, BodyCrc::Trust) {
-            Found::Record(record) => {
+        let next = match record::parse_at(&window, position, BodyCrc::Trust) {
+            RecordParseResult::Record(record) => {
                 let next = position + i64::try_from(record.bytes.len()).unwrap_or(i64::MAX - position.0);
-                if next <= to && each(&record).is_break() {
+                if next <= to && visit(&record).is_break() {
                     return Ok(next);
                 }
                 next
             }
-            Found::Blank => PhysicalOffset(shared.log.base_of(position) + shared.log.segment_bytes()),
-            Found::Incomplete { needed } => match read(shared, position, needed)? {
+            RecordParseResult::Blank => PhysicalOffset(shared.log.base_of(position) + shared.log.segment_bytes()),
+            RecordParseResult::Incomplete { needed } => match read_window(shared, position, needed)? {
                 Some(more) => {
                     window = more;
                     continue;
                 }
-                None => match corruption::find_behind(&shared.log, position, to)? {
-                    Some(behind) => behind,
+                None => match corruption::find_next_valid(&shared.log, position, to)? {
+                    Some(next_valid) => next_valid,
                     None => break,
                 },
             },
-            Found::Invalid(_) => match corruption::find_behind(&shared.log, position, to)? {
-                Some(behind) => behind,
+            RecordParseResult::Invalid(_) => match corruption::find_next_valid(&shared.log, position, to)? {
+                Some(next_valid) => next_valid,
                 None => break,
             },
         };
         if next > to {
             break;
         }
-        let taken = usize::try_from(next - position).unwrap_or(usize::MAX);
-        window = if taken < window.len() { window.slice(taken..) } else { Bytes::new() };
+        let consumed = usize::try_from(next - position).unwrap_or(usize::MAX);
+        window = if consumed < window.len() { window.slice(consumed..) } else { Bytes::new() };
         position = next;
     }
     Ok(position)
 }
 
 /// The bytes from a position on; none when its file or the log has fewer than needed.
-fn read(shared: &Shared, position: PhysicalOffset, needed: usize) -> Result<Option<Bytes>, Error> {
+fn read_window(shared: &Shared, position: PhysicalOffset, needed: usize) -> Result<Option<Bytes>, Error> {
     let end = shared.log.written();
-    match shared.log.read_up_to(position, end, needed.max(WINDOW_BYTES), Patience::MayBlock) {
+    match shared.log.read_up_to(position, end, needed.max(WINDOW_BYTES), ReadMode::Blocking) {
         Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
         Err(ReadError::Failed(error)) => Err(error),
         Err(ReadError::WouldBlock) => Ok(None),

@@ -6,7 +6,7 @@
 //! received, and Java does not look at it either.
 //!
 //! No CRC covers topic and properties, and after a power failure the body may be there and they not. Whether that can have happened only
-//! recovery knows; [`lacks_sector`] tells it what it could have happened to.
+//! recovery knows; [`has_zero_sector`] tells it what it could have happened to.
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
@@ -18,7 +18,7 @@ const PROPERTY_CRC_BYTES: usize = 8 + 1 + 10 + 1;
 
 /// What stands at a position of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found<'a> {
+pub(crate) enum RecordParseResult<'a> {
     /// A record.
     Record(RecordView<'a>),
     /// The file ends here; the log goes on in the next one.
@@ -38,17 +38,17 @@ pub(crate) enum Invalid {
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error("it is the record of position {0}")]
-    Position(PhysicalOffset),
+    WrongPosition(PhysicalOffset),
 }
 
 /// Looks at the bytes that start at `position`.
-pub(crate) fn find(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> Found<'_> {
+pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> RecordParseResult<'_> {
     match RecordView::parse(bytes, crc) {
-        Ok(record) if record.physical_offset != position => Found::Invalid(Invalid::Position(record.physical_offset)),
-        Ok(record) => Found::Record(record),
-        Err(RecordError::Blank { .. }) => Found::Blank,
-        Err(RecordError::NeedMore { needed, .. }) => Found::Incomplete { needed },
-        Err(error) => Found::Invalid(error.into()),
+        Ok(record) if record.physical_offset != position => RecordParseResult::Invalid(Invalid::WrongPosition(record.physical_offset)),
+        Ok(record) => RecordParseResult::Record(record),
+        Err(RecordError::Blank { .. }) => RecordParseResult::Blank,
+        Err(RecordError::NeedMore { needed, .. }) => RecordParseResult::Incomplete { needed },
+        Err(error) => RecordParseResult::Invalid(error.into()),
     }
 }
 
@@ -56,23 +56,23 @@ pub(crate) fn find(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> Foun
 const SECTOR_BYTES: usize = 512;
 
 /// Whether the part of the topic or of the properties in some sector is nothing but zeros: it was never written, or the client has sent it so.
-pub(crate) fn lacks_sector(record: &RecordView<'_>) -> bool {
+pub(crate) fn has_zero_sector(record: &RecordView<'_>) -> bool {
     let end = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
-    texts_lack_sector(end, record.topic.as_bytes(), record.properties)
+    topic_or_properties_have_zero_sector(end, record.topic.as_bytes(), record.properties)
 }
 
 /// The same of a record that ends there.
-pub(super) fn texts_lack_sector(end: PhysicalOffset, topic: &[u8], properties: &[u8]) -> bool {
+pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &[u8], properties: &[u8]) -> bool {
     let end = usize::try_from(end.0).unwrap_or(0);
     let properties_at = end.saturating_sub(properties.len());
     let topic_at = properties_at.saturating_sub(2 + topic.len());
-    let lost = |position: usize, part: &[u8]| {
-        let head = (SECTOR_BYTES - position % SECTOR_BYTES).min(part.len());
-        let (first, rest) = part.split_at(head);
-        let is_zero = |piece: &[u8]| !piece.is_empty() && piece.iter().all(|byte| *byte == 0);
+    let spans_zero_sector = |position: usize, part: &[u8]| {
+        let first_len = (SECTOR_BYTES - position % SECTOR_BYTES).min(part.len());
+        let (first, rest) = part.split_at(first_len);
+        let is_zero = |sector: &[u8]| !sector.is_empty() && sector.iter().all(|byte| *byte == 0);
         is_zero(first) || rest.chunks(SECTOR_BYTES).any(is_zero)
     };
-    lost(topic_at, topic) || lost(properties_at, properties)
+    spans_zero_sector(topic_at, topic) || spans_zero_sector(properties_at, properties)
 }
 
 /// The CRC that `enabledAppendPropCRC` adds, if the record has it and it holds: ten digits, the least significant first, over all that stands
@@ -83,7 +83,7 @@ pub(crate) fn has_property_crc(record: &[u8]) -> bool {
 }
 
 /// Makes the CRC at the end of a record right again after a change of other parts.
-pub(crate) fn renew_property_crc(record: &mut [u8]) {
+pub(crate) fn update_property_crc(record: &mut [u8]) {
     if let Some((before, last)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
         *last = property_crc(before);
     }
@@ -134,50 +134,50 @@ mod tests {
     }
 
     #[test]
-    fn a_record_knows_its_place() {
+    fn a_record_is_valid_only_at_its_own_position() {
         let bytes = sample(b"a\x01b\x02");
-        assert!(matches!(find(&bytes, POSITION, BodyCrc::Check), Found::Record(_)));
-        assert_eq!(find(&bytes, POSITION + 1, BodyCrc::Trust), Found::Invalid(Invalid::Position(POSITION)));
-        assert_eq!(find(&bytes[..50], POSITION, BodyCrc::Check), Found::Incomplete { needed: bytes.len() });
-        assert_eq!(find(&blank(100), POSITION, BodyCrc::Check), Found::Blank);
+        assert!(matches!(parse_at(&bytes, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
+        assert_eq!(parse_at(&bytes, POSITION + 1, BodyCrc::Trust), RecordParseResult::Invalid(Invalid::WrongPosition(POSITION)));
+        assert_eq!(parse_at(&bytes[..50], POSITION, BodyCrc::Check), RecordParseResult::Incomplete { needed: bytes.len() });
+        assert_eq!(parse_at(&blank(100), POSITION, BodyCrc::Check), RecordParseResult::Blank);
     }
 
     #[test]
-    fn a_sector_without_a_byte_of_the_properties_is_noticed_a_zero_byte_is_none() {
-        let lacks = |bytes: &[u8]| match find(bytes, POSITION, BodyCrc::Check) {
-            Found::Record(record) => lacks_sector(&record),
+    fn a_zeroed_sector_in_the_properties_is_detected_but_a_zero_byte_is_not() {
+        let has_zeroed = |bytes: &[u8]| match parse_at(bytes, POSITION, BodyCrc::Check) {
+            RecordParseResult::Record(record) => has_zero_sector(&record),
             found => panic!("whatever stands in its properties, it is a record: {found:?}"),
         };
         // The properties begin at 91 + 9 + 4 = 104 of the record, byte 504 of the log: eight bytes in one sector, the rest in the next.
         let mut bytes = sample(b"name\x01value-and-more\x02");
-        assert!(!lacks(&bytes));
+        assert!(!has_zeroed(&bytes));
         bytes[104..112].fill(0);
-        assert!(lacks(&bytes));
+        assert!(has_zeroed(&bytes));
         let mut bytes = sample(b"name\x01value-and-more\x02");
         bytes[112..].fill(0);
-        assert!(lacks(&bytes));
-        assert!(!lacks(&sample(b"name\x01va\x00ue\x02")));
-        assert!(!lacks(&sample(b"")));
+        assert!(has_zeroed(&bytes));
+        assert!(!has_zeroed(&sample(b"name\x01va\x00ue\x02")));
+        assert!(!has_zeroed(&sample(b"")));
     }
 
     #[test]
-    fn a_crc_in_the_properties_is_java_s_only_where_it_holds() {
-        let with_crc = |wrong: u32| {
+    fn a_property_crc_is_recognized_only_when_it_matches() {
+        let with_crc = |crc_error: u32| {
             let placeholder = format!("a\x01b\x02__CRC32#\x01{:010}\x02", 0);
             let mut bytes = sample(placeholder.as_bytes());
             let covered = bytes.len() - PROPERTY_CRC_BYTES;
-            let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(wrong);
+            let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(crc_error);
             let reversed: Vec<u8> = format!("{crc:010}").bytes().rev().collect();
             let at = bytes.len() - 11;
             bytes[at..at + 10].copy_from_slice(&reversed);
             bytes
         };
-        for (properties, holds) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)] {
-            assert!(matches!(find(&properties, POSITION, BodyCrc::Check), Found::Record(_)));
-            assert_eq!(has_property_crc(&properties), holds);
+        for (properties, is_valid) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)] {
+            assert!(matches!(parse_at(&properties, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
+            assert_eq!(has_property_crc(&properties), is_valid);
         }
-        let mut renewed = with_crc(1);
-        renew_property_crc(&mut renewed);
-        assert_eq!(renewed, with_crc(0));
+        let mut updated = with_crc(1);
+        update_property_crc(&mut updated);
+        assert_eq!(updated, with_crc(0));
     }
 }

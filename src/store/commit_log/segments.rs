@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use super::tail_cache::Newest;
+use super::tail_cache::TailCache;
 use crate::env::{File, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::{Error, ReadError};
@@ -27,53 +27,53 @@ pub(crate) const READ_BYTES_MAX: usize = 128 << 20;
 
 /// Whether a read may wait for the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum ReadMode {
     /// No: for tasks of the runtime. [`ReadError::WouldBlock`] when the bytes are not in the page cache.
-    CachedOnly,
+    CacheOnly,
     /// Yes: for jobs of the I/O pool.
-    MayBlock,
+    Blocking,
 }
 
 /// The readable commit log.
-pub(crate) struct Log {
+pub(crate) struct CommitLog {
     files: Arc<OpenFiles>,
     dir: PathBuf,
     segment_bytes: i64,
     /// Start of the oldest file.
-    first: AtomicI64,
+    start: AtomicI64,
     /// End of what has been written.
     written: AtomicI64,
     /// How often the end went back.
-    cuts: AtomicU64,
+    truncations: AtomicU64,
     /// The damaged record that was told of last.
-    damaged: AtomicI64,
+    last_reported_corrupt: AtomicI64,
     /// Start of the newest file that was made; held while one is made.
-    made: Mutex<Option<i64>>,
+    newest_created: Mutex<Option<i64>>,
     /// What was written last.
-    pub(crate) newest: Newest,
+    pub(crate) tail_cache: TailCache,
 }
 
-impl Log {
-    pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, segment_bytes: i64, first: i64, written: i64) -> Log {
-        assert!(first <= written, "the log begins before it ends");
-        let (first, written, damaged) = (AtomicI64::new(first), AtomicI64::new(written), AtomicI64::new(-1));
-        let newest = Newest::default();
-        Log {
+impl CommitLog {
+    pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, segment_bytes: i64, start: i64, written: i64) -> CommitLog {
+        assert!(start <= written, "the log begins before it ends");
+        let (start, written, last_reported_corrupt) = (AtomicI64::new(start), AtomicI64::new(written), AtomicI64::new(-1));
+        let tail_cache = TailCache::default();
+        CommitLog {
             files,
             dir,
             segment_bytes,
-            first,
+            start,
             written,
-            cuts: AtomicU64::new(0),
-            damaged,
-            made: Mutex::default(),
-            newest,
+            truncations: AtomicU64::new(0),
+            last_reported_corrupt,
+            newest_created: Mutex::default(),
+            tail_cache,
         }
     }
 
     /// The oldest byte there is.
-    pub(crate) fn first(&self) -> PhysicalOffset {
-        PhysicalOffset(self.first.load(Ordering::Acquire))
+    pub(crate) fn start(&self) -> PhysicalOffset {
+        PhysicalOffset(self.start.load(Ordering::Acquire))
     }
 
     /// The end of the log.
@@ -81,9 +81,9 @@ impl Log {
         PhysicalOffset(self.written.load(Ordering::Acquire))
     }
 
-    pub(crate) fn set_first(&self, first: PhysicalOffset) {
-        assert!(first >= self.first(), "retention only moves forward");
-        self.first.store(first.0, Ordering::Release);
+    pub(crate) fn set_start(&self, start: PhysicalOffset) {
+        assert!(start >= self.start(), "retention only moves forward");
+        self.start.store(start.0, Ordering::Release);
     }
 
     pub(crate) fn set_written(&self, written: PhysicalOffset) {
@@ -91,20 +91,20 @@ impl Log {
     }
 
     /// Readers stop at the new end; what they read behind it meanwhile does not count. Nothing behind it may have changed yet.
-    pub(crate) fn cut_back(&self, end: PhysicalOffset) {
+    pub(crate) fn truncate(&self, end: PhysicalOffset) {
         self.set_written(end);
-        self.newest.forget();
-        self.cuts.fetch_add(1, Ordering::AcqRel);
+        self.tail_cache.clear();
+        self.truncations.fetch_add(1, Ordering::AcqRel);
     }
 
     /// How often the end went back: what was read is what stood there only if the number is the same before and after.
-    pub(crate) fn cuts(&self) -> u64 {
-        self.cuts.load(Ordering::Acquire)
+    pub(crate) fn truncations(&self) -> u64 {
+        self.truncations.load(Ordering::Acquire)
     }
 
     /// Somebody wanted a record that is damaged; each of his next attempts says nothing new.
-    pub(crate) fn tell_damaged(&self, position: PhysicalOffset) {
-        if self.damaged.swap(position.0, Ordering::Relaxed) != position.0 {
+    pub(crate) fn report_corrupt(&self, position: PhysicalOffset) {
+        if self.last_reported_corrupt.swap(position.0, Ordering::Relaxed) != position.0 {
             let path = self.path_of(self.base_of(position));
             tracing::warn!(path = %path.display(), %position, "a message cannot be read, its record is damaged");
         }
@@ -136,8 +136,8 @@ impl Log {
     /// The writer and the job that prepares the next file may both come here, and only the first one syncs. The kernel reports lost pages once,
     /// so a later sync would take that report away from the flush that answers producers.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if *made >= Some(base) {
+        let mut newest_created = self.newest_created.lock().unwrap_or_else(PoisonError::into_inner);
+        if *newest_created >= Some(base) {
             return self.open(base);
         }
         let len = u64::try_from(self.segment_bytes).unwrap_or(0);
@@ -145,7 +145,7 @@ impl Log {
         let file = self.files.get(FileId::Segment(base), &path, OpenMode::Create { len })?;
         file.sync().map_err(Error::io("sync", &path))?;
         self.files.sync_dir(&self.dir)?;
-        *made = Some(base);
+        *newest_created = Some(base);
         Ok(file)
     }
 
@@ -157,16 +157,16 @@ impl Log {
     /// Deletes the file that starts at `base`, durably: of several that go, none may be there after a loss of power that has a hole beside it. A
     /// missing one is no error.
     pub(crate) fn remove(&self, base: i64) -> Result<(), Error> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner).take_if(|made| *made == base);
+        self.newest_created.lock().unwrap_or_else(PoisonError::into_inner).take_if(|newest_created| *newest_created == base);
         self.files.remove(FileId::Segment(base), &self.path_of(base))?;
         self.files.sync_dir(&self.dir)
     }
 
     /// Whether bytes are all in the log, and in one file of it.
-    pub(crate) fn has(&self, position: PhysicalOffset, len: usize) -> bool {
+    pub(crate) fn contains(&self, position: PhysicalOffset, len: usize) -> bool {
         let end = i64::try_from(len).ok().and_then(|len| position.0.checked_add(len));
         let end = end.map_or(PhysicalOffset(i64::MAX), PhysicalOffset);
-        position >= self.first() && end <= self.written() && end <= self.file_end(position) && len <= READ_BYTES_MAX
+        position >= self.start() && end <= self.written() && end <= self.file_end(position) && len <= READ_BYTES_MAX
     }
 
     /// Bytes of one file. None when they are not (or no longer) all in the log.
@@ -174,14 +174,14 @@ impl Log {
         &self,
         position: PhysicalOffset,
         len: usize,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Option<Bytes>, ReadError> {
-        if !self.has(position, len) {
+        if !self.contains(position, len) {
             return Ok(None);
         }
         let mut buffer = vec![0; len];
-        let is_there = self.read_into(position, &mut buffer, patience)?;
-        Ok(is_there.then(|| buffer.into()))
+        let is_found = self.read_into(position, &mut buffer, read_mode)?;
+        Ok(is_found.then(|| buffer.into()))
     }
 
     /// Fills a buffer with bytes of one file; `false` when they are not (or no longer) all in the log.
@@ -189,28 +189,28 @@ impl Log {
         &self,
         position: PhysicalOffset,
         buffer: &mut [u8],
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<bool, ReadError> {
-        let cuts = self.cuts();
-        if !self.has(position, buffer.len()) {
+        let truncations = self.truncations();
+        if !self.contains(position, buffer.len()) {
             return Ok(false);
         }
         let base = self.base_of(position);
-        let file = match (self.files.cached(FileId::Segment(base)), patience) {
+        let file = match (self.files.cached(FileId::Segment(base)), read_mode) {
             (Some(file), _) => file,
-            (None, Patience::CachedOnly) => return Err(ReadError::WouldBlock),
-            (None, Patience::MayBlock) => match self.open(base) {
+            (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
+            (None, ReadMode::Blocking) => match self.open(base) {
                 // Deleted by retention since the look at `first`.
-                Err(_) if position < self.first() || self.cuts() != cuts => return Ok(false),
+                Err(_) if position < self.start() || self.truncations() != truncations => return Ok(false),
                 other => other?,
             },
         };
-        let within = u64::try_from(position.0 - base).unwrap_or(0);
-        let read = match patience {
-            Patience::MayBlock => file.read_exact_at(within, buffer).map(|()| true),
-            Patience::CachedOnly => file.try_read_exact_at(within, buffer),
+        let file_offset = u64::try_from(position.0 - base).unwrap_or(0);
+        let read = match read_mode {
+            ReadMode::Blocking => file.read_exact_at(file_offset, buffer).map(|()| true),
+            ReadMode::CacheOnly => file.try_read_exact_at(file_offset, buffer),
         };
-        if self.cuts() != cuts {
+        if self.truncations() != truncations {
             return Ok(false);
         }
         match read {
@@ -226,11 +226,11 @@ impl Log {
         position: PhysicalOffset,
         end: PhysicalOffset,
         len_max: usize,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Option<Bytes>, ReadError> {
         let file_end = self.base_of(position) + self.segment_bytes;
         let available = end.0.min(file_end) - position.0;
         let len = usize::try_from(available).unwrap_or(0).min(len_max);
-        self.read(position, len, patience)
+        self.read(position, len, read_mode)
     }
 }

@@ -11,47 +11,47 @@ use crate::protocol::ids::PhysicalOffset;
 const BYTES_MAX: usize = 64 << 10;
 
 /// The bytes of one write, none at first.
-pub(crate) struct Newest {
+pub(crate) struct TailCache {
     /// Where they begin. Whoever wants something older sees it here, without the lock.
     start: AtomicI64,
-    written: Mutex<(PhysicalOffset, Bytes)>,
+    last_write: Mutex<(PhysicalOffset, Bytes)>,
 }
 
-impl Default for Newest {
-    fn default() -> Newest {
-        Newest { start: AtomicI64::new(i64::MAX), written: Mutex::default() }
+impl Default for TailCache {
+    fn default() -> TailCache {
+        TailCache { start: AtomicI64::new(i64::MAX), last_write: Mutex::default() }
     }
 }
 
-impl Newest {
+impl TailCache {
     /// These bytes were written.
-    pub(crate) fn keep(&self, start: PhysicalOffset, bytes: &Bytes) {
+    pub(crate) fn set(&self, start: PhysicalOffset, bytes: &Bytes) {
         if bytes.len() > BYTES_MAX {
-            return self.forget();
+            return self.clear();
         }
-        *self.written() = (start, bytes.clone());
+        *self.last_write() = (start, bytes.clone());
         self.start.store(start.0, Ordering::Relaxed);
     }
 
     /// Another write comes, or the end of the log goes back.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
-        *self.written() = Default::default();
+        *self.last_write() = Default::default();
     }
 
     /// Adds `len` bytes from a position on to `to`, if they are here.
-    pub(crate) fn copy(&self, position: PhysicalOffset, len: usize, to: &mut Vec<u8>) -> bool {
+    pub(crate) fn copy_to(&self, position: PhysicalOffset, len: usize, to: &mut Vec<u8>) -> bool {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;
         }
-        let written = self.written();
+        let written = self.last_write();
         let (start, bytes) = &*written;
         let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
         found.inspect(|found| to.extend_from_slice(found)).is_some()
     }
 
-    fn written(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_write(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
+        self.last_write.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -60,25 +60,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_written_last_is_here() {
-        let newest = Newest::default();
+    fn only_the_last_write_is_cached() {
+        let cache = TailCache::default();
         let check = |position: i64, len: usize, expected: Option<&[u8]>| {
             let mut found = b"-".to_vec();
-            let is_here = newest.copy(PhysicalOffset(position), len, &mut found);
-            assert_eq!((is_here, &found[1..]), (expected.is_some(), expected.unwrap_or_default()), "{position} {len}");
+            let is_cached = cache.copy_to(PhysicalOffset(position), len, &mut found);
+            assert_eq!((is_cached, &found[1..]), (expected.is_some(), expected.unwrap_or_default()), "{position} {len}");
         };
         check(0, 1, None);
-        newest.keep(PhysicalOffset(100), &Bytes::from_static(b"abcdef"));
+        cache.set(PhysicalOffset(100), &Bytes::from_static(b"abcdef"));
         check(100, 6, Some(b"abcdef"));
         check(103, 2, Some(b"de"));
         for (position, len) in [(99, 2), (103, 4), (106, 1)] {
             check(position, len, None);
         }
-        newest.keep(PhysicalOffset(106), &Bytes::from(vec![b'x'; BYTES_MAX + 1]));
+        cache.set(PhysicalOffset(106), &Bytes::from(vec![b'x'; BYTES_MAX + 1]));
         check(100, 6, None);
         check(106, 1, None);
-        newest.keep(PhysicalOffset(106), &Bytes::from_static(b"gh"));
-        newest.forget();
+        cache.set(PhysicalOffset(106), &Bytes::from_static(b"gh"));
+        cache.clear();
         check(106, 1, None);
     }
 }

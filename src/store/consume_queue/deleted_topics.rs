@@ -4,7 +4,7 @@
 //! made again would begin with old messages. So the store keeps a list beside the log, `deletedTopics`, a line for each:
 //! how far the log was written, the store time of its newest message, the topic. Java and older releases leave the file alone.
 //!
-//! The list is on disk before the deletion is acknowledged ([`crate::store::Store::keep_deletions`]), and before a folder of queues goes.
+//! The list is on disk before the deletion is acknowledged ([`crate::store::Store::persist_deletions`]), and before a folder of queues goes.
 //! A topic is on it until retention has deleted its messages.
 
 use std::fmt::Write;
@@ -20,11 +20,11 @@ use crate::store::files::layout;
 
 /// Topics on the list; each costs some sixty bytes of a file that is written whole. Of more, the oldest are forgotten: the log has them
 /// behind the point where recovery begins.
-const LISTED_MAX: usize = 10_000;
+const TOPICS_MAX: usize = 10_000;
 
 /// Up to where the messages of a topic are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Deleted {
+struct DeletionPoint {
     /// The log ended here.
     end: PhysicalOffset,
     /// Its newest message was stored then. Where Java or a lost tail has set the log back, newer messages may stand before `end`.
@@ -32,54 +32,54 @@ struct Deleted {
 }
 
 /// The list.
-pub(crate) struct Deletions {
+pub(crate) struct DeletedTopics {
     path: PathBuf,
     state: Mutex<State>,
     /// One writer at a time.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
-    topics: HashMap<String, Deleted>,
+    topics: HashMap<String, DeletionPoint>,
     is_dirty: bool,
 }
 
-impl Deletions {
+impl DeletedTopics {
     /// The list as it is on disk.
-    pub(crate) fn load(disk: &dyn Disk, path: PathBuf) -> Result<Deletions, Error> {
+    pub(crate) fn load(disk: &dyn Disk, path: PathBuf) -> Result<DeletedTopics, Error> {
         let content = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
         let topics = String::from_utf8_lossy(&content).lines().filter_map(parse).collect();
         let state = Mutex::new(State { topics, is_dirty: false });
-        Ok(Deletions { path, state, writing: Mutex::default() })
+        Ok(DeletedTopics { path, state, write_lock: Mutex::default() })
     }
 
     /// A topic is deleted; its messages before `end` are gone.
     pub(crate) fn add(&self, topic: &str, end: PhysicalOffset, time: Millis) {
         let mut state = self.lock();
-        state.topics.insert(topic.to_owned(), Deleted { end, time });
+        state.topics.insert(topic.to_owned(), DeletionPoint { end, time });
         state.is_dirty = true;
-        if state.topics.len() > LISTED_MAX {
+        if state.topics.len() > TOPICS_MAX {
             let oldest = state.topics.iter().min_by_key(|(_, deleted)| deleted.end).map(|(topic, _)| topic.clone());
             state.topics.retain(|topic, _| Some(topic) != oldest.as_ref());
         }
     }
 
     /// Whether a message of the topic that stands there and was stored then went with it.
-    pub(crate) fn has(&self, topic: &str, position: PhysicalOffset, stored: Millis) -> bool {
+    pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
         let deleted = self.lock().topics.get(topic).copied();
-        deleted.is_some_and(|deleted| position < deleted.end && stored <= deleted.time)
+        deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.time)
     }
 
     /// Topics that were deleted when the log was written up to `position` or further.
-    pub(crate) fn since(&self, position: PhysicalOffset) -> Vec<String> {
+    pub(crate) fn deleted_since(&self, position: PhysicalOffset) -> Vec<String> {
         let state = self.lock();
         let since = state.topics.iter().filter(|(_, deleted)| deleted.end >= position);
         since.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// The log ends here now, and what follows are other messages.
-    pub(crate) fn cut_back(&self, end: PhysicalOffset) {
+    pub(crate) fn truncate(&self, end: PhysicalOffset) {
         let mut state = self.lock();
         let State { topics, is_dirty } = &mut *state;
         for deleted in topics.values_mut().filter(|deleted| deleted.end > end) {
@@ -89,14 +89,14 @@ impl Deletions {
     }
 
     /// Brings changes to the disk, and leaves out what the log, which begins at `first`, has no messages of any more.
-    pub(crate) fn save(&self, disk: &dyn Disk, first: PhysicalOffset) -> Result<(), Error> {
-        let _one = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn save(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
+        let _write_guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let content = {
             let mut state = self.lock();
             if !std::mem::take(&mut state.is_dirty) {
                 return Ok(());
             }
-            state.topics.retain(|_, deleted| deleted.end > first);
+            state.topics.retain(|_, deleted| deleted.end > log_start);
             state.to_text()
         };
         disk.replace(&self.path, content.as_bytes(), None).map_err(|error| {
@@ -114,7 +114,7 @@ impl State {
     fn to_text(&self) -> String {
         let mut topics: Vec<_> = self.topics.iter().collect();
         topics.sort_by_key(|(topic, _)| *topic);
-        topics.iter().fold(String::new(), |mut text, (topic, Deleted { end, time })| {
+        topics.iter().fold(String::new(), |mut text, (topic, DeletionPoint { end, time })| {
             let _infallible = writeln!(text, "{end} {time} {topic}");
             text
         })
@@ -122,11 +122,11 @@ impl State {
 }
 
 /// A line; none when it is no such line.
-fn parse(line: &str) -> Option<(String, Deleted)> {
+fn parse(line: &str) -> Option<(String, DeletionPoint)> {
     let mut fields = line.splitn(3, ' ');
     let (end, time) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     let topic = fields.next().filter(|topic| layout::check_topic(topic).is_ok())?;
-    Some((topic.to_owned(), Deleted { end: PhysicalOffset(end), time: Millis(time) }))
+    Some((topic.to_owned(), DeletionPoint { end: PhysicalOffset(end), time: Millis(time) }))
 }
 
 #[cfg(test)]
@@ -134,43 +134,43 @@ mod tests {
     use super::*;
     use crate::env::SystemDisk;
 
-    fn is_gone(deletions: &Deletions, topic: &str, position: i64, stored: i64) -> bool {
-        deletions.has(topic, PhysicalOffset(position), Millis(stored))
+    fn is_deleted(deletions: &DeletedTopics, topic: &str, position: i64, store_time: i64) -> bool {
+        deletions.covers(topic, PhysicalOffset(position), Millis(store_time))
     }
 
     #[test]
-    fn what_was_deleted_is_known_after_a_restart_until_its_messages_are_gone() {
-        let folder = tempfile::tempdir().unwrap();
-        let load = || Deletions::load(&SystemDisk, folder.path().join("deletedTopics")).unwrap();
+    fn deletions_survive_a_restart_until_their_messages_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let load = || DeletedTopics::load(&SystemDisk, dir.path().join("deletedTopics")).unwrap();
         let deletions = load();
         deletions.add("a b", PhysicalOffset(100), Millis(7));
         deletions.add("c", PhysicalOffset(200), Millis(9));
         deletions.save(&SystemDisk, PhysicalOffset(0)).unwrap();
         let deletions = load();
         assert_eq!(
-            [(99, 7), (100, 7), (99, 8)].map(|(at, time)| is_gone(&deletions, "a b", at, time)),
+            [(99, 7), (100, 7), (99, 8)].map(|(at, time)| is_deleted(&deletions, "a b", at, time)),
             [true, false, false]
         );
-        assert_eq!(deletions.since(PhysicalOffset(101)), ["c"]);
+        assert_eq!(deletions.deleted_since(PhysicalOffset(101)), ["c"]);
         deletions.add("d", PhysicalOffset(300), Millis(9));
         deletions.save(&SystemDisk, PhysicalOffset(100)).unwrap();
-        assert_eq!(load().since(PhysicalOffset(0)).len(), 2);
+        assert_eq!(load().deleted_since(PhysicalOffset(0)).len(), 2);
     }
 
     #[test]
-    fn a_log_that_lost_its_end_gives_the_place_to_others() {
-        let deletions = Deletions::load(&SystemDisk, PathBuf::from("/nowhere")).unwrap();
+    fn truncation_lowers_the_deletion_point() {
+        let deletions = DeletedTopics::load(&SystemDisk, PathBuf::from("/nowhere")).unwrap();
         deletions.add("a", PhysicalOffset(100), Millis(7));
-        deletions.cut_back(PhysicalOffset(50));
-        assert_eq!([49, 50].map(|at| is_gone(&deletions, "a", at, 7)), [true, false]);
+        deletions.truncate(PhysicalOffset(50));
+        assert_eq!([49, 50].map(|at| is_deleted(&deletions, "a", at, 7)), [true, false]);
     }
 
     #[test]
-    fn of_too_many_the_oldest_are_forgotten() {
-        let deletions = Deletions::load(&SystemDisk, PathBuf::from("/nowhere")).unwrap();
-        let count = i64::try_from(LISTED_MAX).unwrap() + 2;
-        (0..count).for_each(|number| deletions.add(&number.to_string(), PhysicalOffset(number), Millis(7)));
-        assert_eq!(deletions.since(PhysicalOffset(0)).len(), LISTED_MAX);
-        assert_eq!(deletions.since(PhysicalOffset(2)).len(), LISTED_MAX);
+    fn the_oldest_deletions_are_dropped_at_the_limit() {
+        let deletions = DeletedTopics::load(&SystemDisk, PathBuf::from("/nowhere")).unwrap();
+        let count = i64::try_from(TOPICS_MAX).unwrap() + 2;
+        (0..count).for_each(|index| deletions.add(&index.to_string(), PhysicalOffset(index), Millis(7)));
+        assert_eq!(deletions.deleted_since(PhysicalOffset(0)).len(), TOPICS_MAX);
+        assert_eq!(deletions.deleted_since(PhysicalOffset(2)).len(), TOPICS_MAX);
     }
 }

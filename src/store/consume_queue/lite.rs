@@ -22,10 +22,10 @@ pub const LITE_QUEUE: QueueId = QueueId(0);
 /// With so many lite topics no further one is made, whatever a client has written into its properties.
 const TOPICS_MAX: usize = 2_000_000;
 /// A greater number is damaged, and would have no place in a file.
-const NUMBER_MAX: i64 = 1 << 48;
+const QUEUE_OFFSET_MAX: i64 = 1 << 48;
 
 /// The second queue that properties name.
-pub(crate) fn named<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
+pub(crate) fn queue_name<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     // All that an ordinary message pays.
     memchr::memchr(b'$', properties)?;
     let queue = properties::get_stored(properties, key::INNER_MULTI_DISPATCH)?;
@@ -33,46 +33,46 @@ pub(crate) fn named<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
 }
 
 /// The same with the number.
-fn place<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, QueueOffset)> {
-    let queue = named(topic, properties)?;
-    let number = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET)?.parse().ok()?;
-    (0..NUMBER_MAX).contains(&number).then_some((queue, QueueOffset(number)))
+fn queue_and_offset<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, QueueOffset)> {
+    let queue = queue_name(topic, properties)?;
+    let offset = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET)?.parse().ok()?;
+    (0..QUEUE_OFFSET_MAX).contains(&offset).then_some((queue, QueueOffset(offset)))
 }
 
 /// The append with the numbers that its messages get if it is the next one written; none when it has no such message.
-pub(crate) fn numbered(shared: &Shared, append: &Append) -> Option<Append> {
-    append.messages.iter().find_map(|message| named(&message.topic, &message.properties))?;
-    let (mut numbered, mut taken) = (append.clone(), BTreeMap::<&str, i64>::new());
-    for (given, message) in append.messages.iter().zip(&mut numbered.messages) {
-        let Some(name) = named(&given.topic, &given.properties) else { continue };
-        let mut text = String::from_utf8_lossy(&given.properties).into_owned();
+pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<Append> {
+    append.messages.iter().find_map(|message| queue_name(&message.topic, &message.properties))?;
+    let (mut updated, mut assigned_counts) = (append.clone(), BTreeMap::<&str, i64>::new());
+    for (original, message) in append.messages.iter().zip(&mut updated.messages) {
+        let Some(name) = queue_name(&original.topic, &original.properties) else { continue };
+        let mut text = String::from_utf8_lossy(&original.properties).into_owned();
         properties::remove(&mut text, key::INNER_MULTI_QUEUE_OFFSET);
-        let next = shared.queues.get(name, LITE_QUEUE).map(|queue| queue.assigned());
-        if let Some(next) = next.or_else(|| (topics(shared) < TOPICS_MAX).then_some(QueueOffset(0))) {
-            let before = taken.entry(name).or_default();
-            properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &(next + *before).to_string());
-            *before += 1;
+        let next = shared.queues.get(name, LITE_QUEUE).map(|queue| queue.next_offset());
+        if let Some(next) = next.or_else(|| (topic_count(shared) < TOPICS_MAX).then_some(QueueOffset(0))) {
+            let assigned = assigned_counts.entry(name).or_default();
+            properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &(next + *assigned).to_string());
+            *assigned += 1;
         }
         message.properties = text.into();
     }
-    Some(numbered)
+    Some(updated)
 }
 
-/// The second queue of a message that is [`numbered`].
+/// The second queue of a message that is [`with_queue_offsets`].
 pub(crate) fn queue_for(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
-    place(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
+    queue_and_offset(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
 }
 
 /// The name of the second queue of a record, and its number there.
-pub(crate) fn place_of<'r>(record: &RecordView<'r>) -> Option<(&'r str, QueueOffset)> {
-    place(record.topic, record.properties)
+pub(crate) fn record_queue_and_offset<'r>(record: &RecordView<'r>) -> Option<(&'r str, QueueOffset)> {
+    queue_and_offset(record.topic, record.properties)
 }
 
 pub(crate) fn queue(shared: &Shared, name: &str) -> Arc<Queue> {
     shared.queues.get_or_create(name, LITE_QUEUE, || name.into())
 }
 
-fn topics(shared: &Shared) -> usize {
+fn topic_count(shared: &Shared) -> usize {
     shared.queues.lite_count.load(Ordering::Relaxed)
 }
 
@@ -80,13 +80,13 @@ impl View {
     /// The queues of the lite topics of one parent or of all, by name.
     #[must_use]
     pub fn lite_queues(&self, parent: Option<&str>) -> Vec<Arc<str>> {
-        self.shared.queues.lite(parent)
+        self.shared.queues.lite_queue_names(parent)
     }
 
     /// Whether there are fewer such queues than `limit`, or this one is among them.
     #[must_use]
-    pub fn has_room_for_lite(&self, queue: &str, limit: usize) -> bool {
-        topics(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
+    pub fn has_capacity_for_lite(&self, queue: &str, limit: usize) -> bool {
+        topic_count(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
     }
 
     /// Tells such a queue from an earlier or later one of the same name, as long as the store is open.

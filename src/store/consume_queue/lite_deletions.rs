@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::lite::LITE_QUEUE;
-use super::queue::Numbering;
+use super::queue::OffsetSource;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::lite::split;
 use crate::protocol::record::RecordView;
@@ -35,7 +35,7 @@ pub enum LiteDeletion<'a> {
 
 impl<'a> LiteDeletion<'a> {
     /// The deletions in the body of a record. Lines that a later release may add are skipped.
-    pub fn all_in(body: &'a [u8]) -> impl Iterator<Item = LiteDeletion<'a>> {
+    pub fn parse_all(body: &'a [u8]) -> impl Iterator<Item = LiteDeletion<'a>> {
         std::str::from_utf8(body).unwrap_or_default().lines().filter_map(LiteDeletion::parse)
     }
 
@@ -63,18 +63,18 @@ impl fmt::Display for LiteDeletion<'_> {
 
 /// Removes the queues that a record deletes. Returns each name with the number of units that memory held for it; the
 /// caller has their files deleted.
-pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, numbering: Numbering) -> Vec<(String, usize)> {
+pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();
     }
-    let names = LiteDeletion::all_in(record.body).flat_map(|deletion| match deletion {
+    let names = LiteDeletion::parse_all(record.body).flat_map(|deletion| match deletion {
         LiteDeletion::Expired { queue, end } => {
             let unchanged = shared.queues.get(queue, LITE_QUEUE).filter(|queue| queue.range().max <= end);
             unchanged.map(|queue| Arc::clone(&queue.topic)).into_iter().collect()
         }
-        LiteDeletion::Parent(topic) => shared.queues.lite(Some(topic)),
+        LiteDeletion::Parent(topic) => shared.queues.lite_queue_names(Some(topic)),
     });
-    names.map(|name| (name.to_string(), shared.queues.remove_at_record(&name, numbering))).collect()
+    names.map(|name| (name.to_string(), shared.queues.remove_at_record(&name, offset_source))).collect()
 }
 
 #[cfg(test)]
@@ -85,6 +85,6 @@ mod tests {
     fn only_lite_topics_can_be_named_and_unknown_lines_are_skipped() {
         let known = [LiteDeletion::Expired { queue: "%LMQ%$t$a b", end: QueueOffset(3) }, LiteDeletion::Parent("t")];
         let body = format!("{}\nexpired 3 orders\nexpired x %LMQ%$t$a\nrenamed a b\n{}\n", known[0], known[1]);
-        assert_eq!(LiteDeletion::all_in(body.as_bytes()).collect::<Vec<_>>(), known);
+        assert_eq!(LiteDeletion::parse_all(body.as_bytes()).collect::<Vec<_>>(), known);
     }
 }

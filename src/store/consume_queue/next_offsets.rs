@@ -19,23 +19,23 @@ use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// The numbers that follow the records up to a position.
-pub(crate) struct Numbered {
+pub(crate) struct NextOffsets {
     /// The log ended here.
     pub(crate) end: PhysicalOffset,
     /// Each queue with its next number and the position of its last record or tombstone.
     queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
     /// Changes of the tables of the group among the records: where each starts, and the record.
-    pub(crate) changes: Vec<(PhysicalOffset, Bytes)>,
+    pub(crate) metadata_changes: Vec<(PhysicalOffset, Bytes)>,
 }
 
-impl Numbered {
+impl NextOffsets {
     /// All records up to `end` are in their queues.
-    pub(crate) fn dispatched(end: PhysicalOffset) -> Numbered {
-        Numbered { end, queues: Vec::new(), changes: Vec::new() }
+    pub(crate) fn all_dispatched(end: PhysicalOffset) -> NextOffsets {
+        NextOffsets { end, queues: Vec::new(), metadata_changes: Vec::new() }
     }
 
     /// All queues assign from here on. Dispatch went on during the count, up to `dispatched`, and may have removed queues.
-    pub(crate) fn assign(&self, shared: &Shared, dispatched: PhysicalOffset) {
+    pub(crate) fn apply(&self, shared: &Shared, dispatched: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
         for (queue, next, last) in &self.queues {
             if queue.is_deleted() && *last >= dispatched {
@@ -49,17 +49,17 @@ impl Numbered {
 
 /// Looks through the records from `from`, the first that is not dispatched, to the end of the log. Records of `deleted`
 /// topics before their positions have no queue.
-pub(crate) fn count(
+pub(crate) fn scan_next_offsets(
     shared: &Shared,
     from: PhysicalOffset,
     to: PhysicalOffset,
     deleted: &HashMap<String, PhysicalOffset>,
-) -> Result<Numbered, Error> {
+) -> Result<NextOffsets, Error> {
     let mut queues: BTreeMap<u64, (Arc<Queue>, QueueOffset, PhysicalOffset)> = BTreeMap::new();
-    let mut changes = Vec::new();
+    let mut metadata_changes = Vec::new();
     walk(shared, from, to, |record| {
-        if dispatcher::is_change(shared, record) && !corruption::is_lost(record) {
-            changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
+        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
+            metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
         }
         if record.topic == TOPIC_TOMBSTONES
             && let Some(topic) = tombstones::deleted_topic(record)
@@ -76,12 +76,12 @@ pub(crate) fn count(
         }
         if let Some(queue) = dispatcher::queue_of(shared, record) {
             queues.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));
-            if let Some((name, offset)) = lite::place_of(record) {
+            if let Some((name, offset)) = lite::record_queue_and_offset(record) {
                 let queue = lite::queue(shared, name);
                 queues.insert(queue.serial, (queue, offset + 1, record.physical_offset));
             }
         }
         ControlFlow::Continue(())
     })?;
-    Ok(Numbered { end: to, queues: queues.into_values().collect(), changes })
+    Ok(NextOffsets { end: to, queues: queues.into_values().collect(), metadata_changes })
 }

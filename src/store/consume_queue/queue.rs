@@ -99,15 +99,15 @@ struct State {
     /// First unit of the oldest file; none when there is no file yet.
     first_file: Option<i64>,
     /// The offset for the next message that is appended to the log, at or above `max`.
-    next: i64,
+    next_offset: i64,
     /// Records before `next` were counted that may not be here yet. Not of a queue that was made anew since: it has nothing but what is here.
-    is_counted: bool,
+    has_counted_offsets: bool,
     /// Where it ends as another broker says (end_offsets.rs); 0 when none does.
-    told: i64,
+    reported_end: i64,
     /// Its topic was deleted; jobs that still hold it must leave its files alone.
     deleted: bool,
     /// How often its end went back: what was taken of the queue before must not be put into effect.
-    cuts: u32,
+    truncations: u32,
     /// It is on the list of queues with units in memory.
     is_dirty: bool,
     /// It is on the list of queues with long tails.
@@ -118,7 +118,7 @@ struct State {
 
 /// What recovery found of a queue on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OnDisk {
+pub(crate) struct LoadedQueue {
     /// First unit of the oldest file.
     pub(crate) first_file: Option<i64>,
     /// One after the last good unit.
@@ -137,14 +137,14 @@ pub(crate) struct QueueWrite {
     /// The units as they will stand in the file.
     pub(crate) bytes: Vec<u8>,
     /// The queue has no file yet: units before `from` in its file must become blanks.
-    pub(crate) fresh: bool,
+    pub(crate) is_first_write: bool,
     /// As of the look at the queue.
-    cuts: u32,
+    truncations: u32,
 }
 
 /// Which tails are to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TailsDue {
+pub(crate) enum TailSelection {
     All,
     /// Those that are worth a write: of ten thousand topics with a message now and then, none.
     Long,
@@ -152,7 +152,7 @@ pub(crate) enum TailsDue {
 
 /// The lists a queue must be put on, for it is not on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Due {
+pub(crate) struct WriteLists {
     /// Queues with units in memory.
     pub(crate) dirty: bool,
     /// Queues with long tails.
@@ -160,15 +160,15 @@ pub(crate) struct Due {
 }
 
 /// A message behind it would have no place in a file: such a number is damaged.
-const NUMBER_MAX: i64 = i64::MAX / UNIT_BYTES as i64;
+const QUEUE_OFFSET_MAX: i64 = i64::MAX / UNIT_BYTES as i64;
 
 /// Where the numbers of records come from, and so what a number means that does not follow the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Numbering {
+pub(crate) enum OffsetSource {
     /// This store assigned them: none is missing and none comes twice.
-    Own,
+    Local,
     /// A master did: its log is what there is.
-    Followed,
+    Replicated,
     /// A former master did; behind its records this store assigns numbers already.
     Inherited,
     /// Recovery reads it in a log that may be damaged: only 0 needs no second look, for a topic that was made anew.
@@ -177,7 +177,7 @@ pub(crate) enum Numbering {
 
 /// What became of a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pushed {
+pub(crate) enum PushOutcome {
     /// It stands at the end.
     Appended,
     /// The queue had older units than its number says: the topic was deleted and made anew; they are gone now, except that
@@ -192,33 +192,33 @@ pub(crate) enum Pushed {
 
 /// What a push did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Push {
-    pub(crate) pushed: Pushed,
-    pub(crate) due: Due,
+pub(crate) struct PushResult {
+    pub(crate) outcome: PushOutcome,
+    pub(crate) lists: WriteLists,
     /// Units in memory, more or less than before.
-    pub(crate) grown: isize,
+    pub(crate) tail_growth: isize,
 }
 
 impl Queue {
     /// A queue without messages.
     pub(crate) fn new(topic: Arc<str>, id: QueueId, serial: u64) -> Queue {
-        Self::loaded(topic, id, serial, OnDisk { first_file: None, end: 0, min: 0, min_physical: i64::MAX })
+        Self::loaded(topic, id, serial, LoadedQueue { first_file: None, end: 0, min: 0, min_physical: i64::MAX })
     }
 
     /// A queue as recovery found it.
-    pub(crate) fn loaded(topic: Arc<str>, id: QueueId, serial: u64, found: OnDisk) -> Queue {
-        assert!(found.min <= found.end, "a queue begins before it ends");
+    pub(crate) fn loaded(topic: Arc<str>, id: QueueId, serial: u64, on_disk: LoadedQueue) -> Queue {
+        assert!(on_disk.min <= on_disk.end, "a queue begins before it ends");
         let state = State {
-            min: found.min,
-            min_physical: found.min_physical,
-            file_end: found.end,
+            min: on_disk.min,
+            min_physical: on_disk.min_physical,
+            file_end: on_disk.end,
             tail: Tail::default(),
-            first_file: found.first_file,
-            next: found.end,
-            is_counted: false,
-            told: 0,
+            first_file: on_disk.first_file,
+            next_offset: on_disk.end,
+            has_counted_offsets: false,
+            reported_end: 0,
             deleted: false,
-            cuts: 0,
+            truncations: 0,
             is_dirty: false,
             is_long: false,
             is_busy: false,
@@ -239,81 +239,81 @@ impl Queue {
     /// The offset for the first of so many.
     pub(crate) fn assign_many(&self, count: usize) -> QueueOffset {
         let mut state = self.lock();
-        let first = state.next;
-        state.next += i64::try_from(count).unwrap_or(0);
+        let first = state.next_offset;
+        state.next_offset += i64::try_from(count).unwrap_or(0);
         QueueOffset(first)
     }
 
     /// The next one, without moving on.
-    pub(crate) fn assigned(&self) -> QueueOffset {
-        QueueOffset(self.lock().next)
+    pub(crate) fn next_offset(&self) -> QueueOffset {
+        QueueOffset(self.lock().next_offset)
     }
 
     /// The next number, if this store may have counted messages that lie behind the record being dispatched.
-    pub(super) fn assigned_ahead(&self, numbering: Numbering) -> Option<QueueOffset> {
+    pub(super) fn next_offset_if_ahead(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
-        let is_ahead = match numbering {
-            Numbering::Followed | Numbering::Recovered => false,
-            Numbering::Own => state.next != state.max(),
+        let is_ahead = match offset_source {
+            OffsetSource::Replicated | OffsetSource::Recovered => false,
+            OffsetSource::Local => state.next_offset != state.max(),
             // A former master may have begun the queue again and reached the same number.
-            Numbering::Inherited => state.next != state.max() || state.is_counted,
+            OffsetSource::Inherited => state.next_offset != state.max() || state.has_counted_offsets,
         };
-        is_ahead.then_some(QueueOffset(state.next))
+        is_ahead.then_some(QueueOffset(state.next_offset))
     }
 
     /// Takes back the newest assignment: its message was not written.
     pub(crate) fn unassign(&self, offset: QueueOffset) {
         let mut state = self.lock();
-        assert_eq!(state.next, offset.0 + 1, "offsets are taken back newest first");
-        state.next = offset.0;
+        assert_eq!(state.next_offset, offset.0 + 1, "offsets are taken back newest first");
+        state.next_offset = offset.0;
     }
 
     /// Adds the unit of message number `offset`.
-    pub(crate) fn push(&self, offset: QueueOffset, unit: Unit, numbering: Numbering, slabs: &Slabs) -> Push {
+    pub(crate) fn push(&self, offset: QueueOffset, unit: Unit, offset_source: OffsetSource, slabs: &Slabs) -> PushResult {
         let mut state = self.lock();
         let before = state.tail.len();
-        let pushed = state.make_room(offset.0, numbering, slabs);
-        if matches!(pushed, Pushed::Gap { .. }) {
-            return Push { pushed, due: Due::default(), grown: 0 };
+        let outcome = state.seek_to(offset.0, offset_source, slabs);
+        if matches!(outcome, PushOutcome::Gap { .. }) {
+            return PushResult { outcome, lists: WriteLists::default(), tail_growth: 0 };
         }
         if state.min == state.max() {
             state.min_physical = unit.physical.0;
         }
         let is_busy = state.is_busy;
         state.tail.push(unit, slabs, is_busy);
-        match numbering {
-            Numbering::Followed | Numbering::Recovered => state.next = state.max(),
-            Numbering::Own => assert!(state.next >= state.max(), "numbers are assigned before they are dispatched"),
+        match offset_source {
+            OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
+            OffsetSource::Local => assert!(state.next_offset >= state.max(), "numbers are assigned before they are dispatched"),
             // A restart that is not dispatched yet may be what is counted from.
-            Numbering::Inherited if state.is_counted => {}
+            OffsetSource::Inherited if state.has_counted_offsets => {}
             // Its topic was deleted by one of those records: nothing is assigned before the last of them is here.
-            Numbering::Inherited => state.next = state.max(),
+            OffsetSource::Inherited => state.next_offset = state.max(),
         }
-        let grown = state.tail.len().cast_signed() - before.cast_signed();
-        Push { pushed, due: state.mark(), grown }
+        let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
+        PushResult { outcome, lists: state.mark_listed(), tail_growth }
     }
 
     /// Numbers are assigned from here on: a master's records up to `offset` are in the log, not all of them in the queue.
     pub(super) fn assign_from(&self, offset: QueueOffset) {
         let mut state = self.lock();
-        (state.next, state.is_counted) = (offset.0, true);
+        (state.next_offset, state.has_counted_offsets) = (offset.0, true);
     }
 
     /// The same when all of them are in the queue.
     pub(super) fn assign_from_end(&self) {
         let mut state = self.lock();
-        (state.next, state.is_counted) = (state.max(), false);
+        (state.next_offset, state.has_counted_offsets) = (state.max(), false);
     }
 
     /// Another broker says that the queue ends there; 0 when it says nothing.
-    pub(super) fn tell_end(&self, end: i64) {
-        self.lock().told = end;
+    pub(super) fn set_reported_end(&self, end: i64) {
+        self.lock().reported_end = end;
     }
 
     /// What it was told, as long as its files do not say where it ends.
-    pub(super) fn told_end(&self) -> Option<i64> {
+    pub(super) fn reported_end(&self) -> Option<i64> {
         let state = self.lock();
-        (state.told > 0 && state.first_file.is_none()).then_some(state.told)
+        (state.reported_end > 0 && state.first_file.is_none()).then_some(state.reported_end)
     }
 
     /// Where it ends, when none of its messages is in the log any more.
@@ -323,49 +323,49 @@ impl Queue {
     }
 
     /// Whether it has such an end, and was not told of that one.
-    pub(super) fn has_untold_end(&self) -> bool {
-        self.expired_end().is_some_and(|end| end != self.lock().told)
+    pub(super) fn has_unreported_end(&self) -> bool {
+        self.expired_end().is_some_and(|end| end != self.lock().reported_end)
     }
 
     /// A queue of which nothing is here goes on where it is said to end, once this store numbers its messages. While a master does, it is empty: what is
     /// still to come must not look as if it had expired.
-    pub(crate) fn end_as_told(&self, leads: bool) {
+    pub(crate) fn adopt_reported_end(&self, is_leader: bool) {
         let mut state = self.lock();
-        if !state.is_bare() || state.is_counted {
+        if !state.has_no_data() || state.has_counted_offsets {
             return;
         }
-        let end = match leads {
-            true => state.file_end.max(state.told),
-            false if state.file_end == state.told => 0,
+        let end = match is_leader {
+            true => state.file_end.max(state.reported_end),
+            false if state.file_end == state.reported_end => 0,
             false => return,
         };
-        (state.min, state.file_end, state.next) = (end, end, end);
+        (state.min, state.file_end, state.next_offset) = (end, end, end);
     }
 
     /// Where it ends as far as anybody has said.
     pub(crate) fn known_end(&self) -> i64 {
         let state = self.lock();
-        if state.is_bare() { state.max().max(state.told) } else { state.max() }
+        if state.has_no_data() { state.max().max(state.reported_end) } else { state.max() }
     }
 
     /// Numbers that its messages here have counted.
-    pub(crate) fn counted(&self) -> i64 {
+    pub(crate) fn message_count(&self) -> i64 {
         let state = self.lock();
-        if state.is_bare() { 0 } else { state.max() }
+        if state.has_no_data() { 0 } else { state.max() }
     }
 
     /// The log was cut back: forgets the units from `offset` on and returns how many of them were in memory.
-    pub(crate) fn cut_back(&self, offset: i64) -> usize {
+    pub(crate) fn truncate(&self, offset: i64) -> usize {
         let mut state = self.lock();
         let before = state.tail.len();
-        state.cut(offset);
-        state.next = state.max();
+        state.truncate(offset);
+        state.next_offset = state.max();
         before - state.tail.len()
     }
 
     /// How often the end went back.
-    pub(crate) fn cuts(&self) -> u32 {
-        self.lock().cuts
+    pub(crate) fn truncations(&self) -> u32 {
+        self.lock().truncations
     }
 
     /// Whether units of the file that starts with `unit` are in the queue.
@@ -375,47 +375,47 @@ impl Queue {
     }
 
     /// The lists to put the queue on that was taken from one for nothing: a write before its own failed.
-    pub(crate) fn mark_again(&self, taken: TailsDue) -> Due {
+    pub(crate) fn relist(&self, taken_from: TailSelection) -> WriteLists {
         let mut state = self.lock();
-        match taken {
-            TailsDue::All => state.is_dirty = false,
-            TailsDue::Long => state.is_long = false,
+        match taken_from {
+            TailSelection::All => state.is_dirty = false,
+            TailSelection::Long => state.is_long = false,
         }
-        state.mark()
+        state.mark_listed()
     }
 
     /// The units of the tail, for writing them into the file, if there are any and they are due. The queue was taken from the
     /// list and is put there again by the next unit.
-    pub(crate) fn unwritten(self: &Arc<Self>, due: TailsDue) -> Option<QueueWrite> {
+    pub(crate) fn prepare_write(self: &Arc<Self>, selection: TailSelection) -> Option<QueueWrite> {
         let mut state = self.lock();
-        let wanted = match due {
-            TailsDue::All => {
+        let min_units = match selection {
+            TailSelection::All => {
                 state.is_dirty = false;
                 1
             }
-            TailsDue::Long => {
+            TailSelection::Long => {
                 state.is_long = false;
                 TAIL_UNITS_LONG
             }
         };
-        if state.tail.len() < wanted {
+        if state.tail.len() < min_units {
             return None;
         }
-        state.is_busy = due == TailsDue::Long;
+        state.is_busy = selection == TailSelection::Long;
         Some(QueueWrite {
             queue: Arc::clone(self),
             from: state.file_end,
             bytes: state.tail.as_bytes().to_vec(),
-            fresh: state.first_file.is_none(),
-            cuts: state.cuts,
+            is_first_write: state.first_file.is_none(),
+            truncations: state.truncations,
         })
     }
 
     /// The units are in files, the first of which starts with unit `file_base`. Returns how many have left memory by this: none
     /// of a queue that was deleted or cut meanwhile.
-    pub(crate) fn written(&self, write: &QueueWrite, file_base: i64) -> usize {
+    pub(crate) fn complete_write(&self, write: &QueueWrite, file_base: i64) -> usize {
         let mut state = self.lock();
-        if state.deleted || state.cuts != write.cuts {
+        if state.deleted || state.truncations != write.truncations {
             return 0;
         }
         let units = write.bytes.len() / UNIT_BYTES;
@@ -446,26 +446,26 @@ impl Queue {
     }
 
     /// The units from `from` on that are in memory, at most `count`, and how many units to read from the files before.
-    pub(crate) fn split(&self, from: i64, count: usize) -> Split {
+    pub(crate) fn locate_units(&self, from: i64, count: usize) -> UnitLocations {
         let state = self.lock();
         let in_files = usize::try_from(state.file_end - from).unwrap_or(0).min(count);
         let skip = usize::try_from(from - state.file_end).unwrap_or(0);
         let tail = state.tail.units(skip, count - in_files);
         let valid = from >= state.first_file.unwrap_or(state.file_end);
         let (in_files, tail) = if valid { (in_files, tail) } else { (0, Vec::new()) };
-        Split { in_files, tail, cuts: state.cuts }
+        UnitLocations { in_files, tail, truncations: state.truncations }
     }
 
     /// Whether `min` may point below `first`, the oldest byte of the log.
-    pub(crate) fn needs_new_min(&self, first: PhysicalOffset) -> bool {
+    pub(crate) fn needs_new_min(&self, log_start: PhysicalOffset) -> bool {
         let state = self.lock();
-        state.min < state.max() && state.min_physical < first.0
+        state.min < state.max() && state.min_physical < log_start.0
     }
 
     /// Retention moved the beginning; never backwards, and not of a queue that was cut since the look at it.
-    pub(super) fn set_min(&self, min: i64, min_physical: i64, cuts: u32) {
+    pub(super) fn set_min(&self, min: i64, min_physical: i64, truncations: u32) {
         let mut state = self.lock();
-        if state.cuts != cuts {
+        if state.truncations != truncations {
             return;
         }
         if min > state.min {
@@ -473,8 +473,8 @@ impl Queue {
             state.min = min;
         }
         // Messages that came meanwhile are behind `min`, but where the first of them is was not looked at: look next time.
-        let looked_at_all = state.min == state.max() || min_physical != i64::MAX;
-        state.min_physical = if looked_at_all { min_physical } else { 0 };
+        let is_position_known = state.min == state.max() || min_physical != i64::MAX;
+        state.min_physical = if is_position_known { min_physical } else { 0 };
     }
 
     /// One after the last unit that is in a file.
@@ -487,12 +487,12 @@ impl Queue {
     }
 
     /// Retention is about to delete the files before this one; not of a queue that was cut since the look at it.
-    pub(super) fn set_first_file(&self, unit: i64, cuts: u32) -> bool {
+    pub(super) fn set_first_file(&self, unit: i64, truncations: u32) -> bool {
         let mut state = self.lock();
-        if state.cuts == cuts {
+        if state.truncations == truncations {
             state.first_file = Some(unit);
         }
-        state.cuts == cuts
+        state.truncations == truncations
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -501,22 +501,22 @@ impl Queue {
 }
 
 /// Where a range of units is.
-pub(crate) struct Split {
+pub(crate) struct UnitLocations {
     pub(crate) in_files: usize,
     pub(crate) tail: Vec<Unit>,
     /// As of the look at the queue: what the files hold counts only while it is the same.
-    pub(crate) cuts: u32,
+    pub(crate) truncations: u32,
 }
 
 impl State {
-    fn mark(&mut self) -> Due {
+    fn mark_listed(&mut self) -> WriteLists {
         let dirty = !self.tail.is_empty() && !std::mem::replace(&mut self.is_dirty, true);
         let long = self.tail.len() >= TAIL_UNITS_LONG && !std::mem::replace(&mut self.is_long, true);
-        Due { dirty, long }
+        WriteLists { dirty, long }
     }
 
     /// Whether there is neither a unit nor a file that says where it ends.
-    fn is_bare(&self) -> bool {
+    fn has_no_data(&self) -> bool {
         self.first_file.is_none() && self.tail.is_empty()
     }
 
@@ -525,35 +525,35 @@ impl State {
     }
 
     /// Makes `offset` the number of the next unit, as far as the numbering allows.
-    fn make_room(&mut self, offset: i64, numbering: Numbering, slabs: &Slabs) -> Pushed {
+    fn seek_to(&mut self, offset: i64, offset_source: OffsetSource, slabs: &Slabs) -> PushOutcome {
         let expected = self.max();
         if offset == expected {
-            return Pushed::Appended;
+            return PushOutcome::Appended;
         }
-        if numbering == Numbering::Recovered && offset > NUMBER_MAX {
-            return Pushed::Gap { expected };
+        if offset_source == OffsetSource::Recovered && offset > QUEUE_OFFSET_MAX {
+            return PushOutcome::Gap { expected };
         }
         if offset > expected && self.min == expected {
             // Nothing readable before it: a queue may start anywhere, its older messages were deleted.
             let had_units = self.first_file.is_some() || !self.tail.is_empty();
             self.restart(offset);
-            return if had_units { Pushed::Restarted } else { Pushed::Appended };
+            return if had_units { PushOutcome::Restarted } else { PushOutcome::Appended };
         }
-        match numbering {
-            Numbering::Own => return Pushed::Gap { expected },
-            Numbering::Recovered if offset != 0 => return Pushed::Gap { expected },
+        match offset_source {
+            OffsetSource::Local => return PushOutcome::Gap { expected },
+            OffsetSource::Recovered if offset != 0 => return PushOutcome::Gap { expected },
             _ => {}
         }
         let missing = offset - expected;
         if missing < 0 {
-            self.cut(offset);
-            Pushed::Restarted
+            self.truncate(offset);
+            PushOutcome::Restarted
         } else if missing <= GAP_UNITS_MAX {
             (0..missing).for_each(|_| self.tail.push(Unit::BLANK, slabs, self.is_busy));
-            Pushed::Appended
+            PushOutcome::Appended
         } else {
             self.restart(offset);
-            Pushed::Restarted
+            PushOutcome::Restarted
         }
     }
 
@@ -563,11 +563,11 @@ impl State {
         self.min = offset;
         self.file_end = offset;
         self.first_file = None;
-        self.cuts = self.cuts.wrapping_add(1);
+        self.truncations = self.truncations.wrapping_add(1);
     }
 
     /// Forgets the units from `offset` on.
-    fn cut(&mut self, offset: i64) {
+    fn truncate(&mut self, offset: i64) {
         let keep = usize::try_from(offset - self.file_end).unwrap_or(0);
         self.tail.truncate(keep);
         self.file_end = self.file_end.min(offset);
@@ -575,6 +575,6 @@ impl State {
         if self.first_file.is_some_and(|first| first > offset) {
             self.first_file = None;
         }
-        self.cuts = self.cuts.wrapping_add(1);
+        self.truncations = self.truncations.wrapping_add(1);
     }
 }

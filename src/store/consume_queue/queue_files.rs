@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use super::queue::{OnDisk, Queue, UNIT_BYTES, Unit};
-use super::table::{Queues, TopicQueues, partition_point};
-use crate::env::{Disk, Entry, File, OpenMode};
+use super::queue::{LoadedQueue, Queue, UNIT_BYTES, Unit};
+use super::table::{QueueTable, TopicQueues, partition_point};
+use crate::env::{Disk, DirEntry, File, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::FileId;
@@ -28,49 +28,49 @@ fn partition_point_near<E>(mut low: i64, high: i64, mut before: impl FnMut(i64) 
 
 /// Units of one queue while it is loaded, read by pages: of ten thousand topics with few messages each queue costs one read.
 /// The files do not stay open, or they would push out each other.
-struct Pages<'a> {
-    queues: &'a Queues,
+struct UnitPageReader<'a> {
+    queues: &'a QueueTable,
     disk: &'a dyn Disk,
     queue: &'a Queue,
     file: Option<(i64, Arc<dyn File>)>,
     /// Number of the first unit of the page.
-    first: i64,
+    first_unit: i64,
     units: Vec<Unit>,
 }
 
 /// Units of a page; as many as fit into 4 KiB.
 const PAGE_UNITS: i64 = 4096 / UNIT_BYTES as i64;
 
-impl Pages<'_> {
+impl UnitPageReader<'_> {
     fn unit(&mut self, at: i64) -> Result<Unit, Error> {
-        if usize::try_from(at - self.first).map_or(true, |index| index >= self.units.len()) {
+        if usize::try_from(at - self.first_unit).map_or(true, |index| index >= self.units.len()) {
             self.read(at)?;
         }
-        Ok(usize::try_from(at - self.first).map_or(Unit::BLANK, |index| self.units[index]))
+        Ok(usize::try_from(at - self.first_unit).map_or(Unit::BLANK, |index| self.units[index]))
     }
 
     /// Reads the page with this unit.
     fn read(&mut self, at: i64) -> Result<(), Error> {
-        let file = self.queues.file_of(at);
-        let within = (at - file) / PAGE_UNITS * PAGE_UNITS;
-        let count = PAGE_UNITS.min(self.queues.file_units - within);
+        let file = self.queues.file_start(at);
+        let unit_in_file = (at - file) / PAGE_UNITS * PAGE_UNITS;
+        let count = PAGE_UNITS.min(self.queues.file_units - unit_in_file);
         let path = || self.queues.path_of(self.queue, file);
-        let open = match &self.file {
-            Some((base, open)) if *base == file => Arc::clone(open),
-            _ => self.disk.open_to_look_up(&path()).map_err(|error| Error::io("open", &path())(error))?,
+        let handle = match &self.file {
+            Some((base, handle)) if *base == file => Arc::clone(handle),
+            _ => self.disk.open_for_random_reads(&path()).map_err(|error| Error::io("open", &path())(error))?,
         };
         let mut bytes = vec![0; usize::try_from(count).unwrap_or(0) * UNIT_BYTES];
-        let read = open.read_exact_at(within.unsigned_abs() * UNIT_BYTES as u64, &mut bytes);
+        let read = handle.read_exact_at(unit_in_file.unsigned_abs() * UNIT_BYTES as u64, &mut bytes);
         read.map_err(|error| Error::io("read", &path())(error))?;
-        self.file = Some((file, open));
-        self.first = file + within;
+        self.file = Some((file, handle));
+        self.first_unit = file + unit_in_file;
         self.units = bytes.as_chunks::<UNIT_BYTES>().0.iter().map(Unit::from_bytes).collect();
         Ok(())
     }
 }
 
 /// Loading, at start when nobody else looks, and trimming.
-impl Queues {
+impl QueueTable {
     /// Finds all queues. Units that point at or behind `cut` are left out: recovery adds them from the log.
     /// Returns the queues that had such units.
     ///
@@ -78,15 +78,15 @@ impl Queues {
     pub(crate) fn load(
         &self,
         disk: &dyn Disk,
-        cut: PhysicalOffset,
-        first: PhysicalOffset,
+        recovery_start: PhysicalOffset,
+        log_start: PhysicalOffset,
     ) -> Result<Vec<Arc<Queue>>, Error> {
         self.clear();
         let mut topics = disk.list(&self.dir).map_err(Error::io("list", &self.dir))?;
         topics.retain(|entry| entry.is_dir);
         let loaded: Vec<_> = topics.iter().map(|_| OnceLock::new()).collect();
-        disk.read_each(topics.len(), &|index| {
-            loaded[index].get_or_init(|| self.load_topic(disk, &topics[index].name, cut, first));
+        disk.read_in_parallel(topics.len(), &|index| {
+            loaded[index].get_or_init(|| self.load_topic(disk, &topics[index].name, recovery_start, log_start));
         });
         let shortened: Result<Vec<_>, Error> = loaded.into_iter().filter_map(OnceLock::into_inner).collect();
         Ok(shortened?.concat())
@@ -96,8 +96,8 @@ impl Queues {
         &self,
         disk: &dyn Disk,
         topic: &str,
-        cut: PhysicalOffset,
-        first: PhysicalOffset,
+        recovery_start: PhysicalOffset,
+        log_start: PhysicalOffset,
     ) -> Result<Vec<Arc<Queue>>, Error> {
         let (dir, name): (_, Arc<str>) = (self.dir.join(topic), Arc::from(topic));
         let (mut queues, mut shortened) = (TopicQueues::default(), Vec::new());
@@ -105,49 +105,49 @@ impl Queues {
             let Ok(id) = entry.name.parse() else { continue };
             let serial = self.serial.fetch_add(1, Ordering::Relaxed);
             // Read through a queue object without state, so that reading has one path.
-            let bare = Queue::new(Arc::clone(&name), QueueId(id), serial);
-            let (found, is_shortened) = self.find_units(disk, &bare, cut, first)?;
+            let placeholder = Queue::new(Arc::clone(&name), QueueId(id), serial);
+            let (found, is_shortened) = self.find_bounds(disk, &placeholder, recovery_start, log_start)?;
             let queue = Arc::new(Queue::loaded(Arc::clone(&name), QueueId(id), serial, found));
             queues.add(&queue);
             shortened.extend(is_shortened.then_some(queue));
         }
         if !queues.is_empty() {
-            self.count_new(&name);
+            self.count_if_lite(&name);
             self.table.write().unwrap_or_else(PoisonError::into_inner).insert(name, queues);
         }
         Ok(shortened)
     }
 
-    fn find_units(
+    fn find_bounds(
         &self,
         disk: &dyn Disk,
         queue: &Queue,
-        cut: PhysicalOffset,
-        first: PhysicalOffset,
-    ) -> Result<(OnDisk, bool), Error> {
-        let files = self.files_of(disk, queue)?;
-        let mut pages = Pages { queues: self, disk, queue, file: None, first: 0, units: Vec::new() };
-        let good = |unit: Unit| unit.is_written() && unit.physical < cut;
+        recovery_start: PhysicalOffset,
+        log_start: PhysicalOffset,
+    ) -> Result<(LoadedQueue, bool), Error> {
+        let files = self.list_files(disk, queue)?;
+        let mut reader = UnitPageReader { queues: self, disk, queue, file: None, first_unit: 0, units: Vec::new() };
+        let is_valid = |unit: Unit| unit.is_written() && unit.physical < recovery_start;
         let mut used = files.len();
         // Of files that were never durable any may have survived a power failure, so gaps between them mean nothing.
-        while used > 0 && !good(pages.unit(files[used - 1])?) {
+        while used > 0 && !is_valid(reader.unit(files[used - 1])?) {
             used -= 1;
         }
         let Some(newest) = used.checked_sub(1).map(|index| files[index]) else {
-            let nothing = OnDisk { first_file: None, end: 0, min: 0, min_physical: i64::MAX };
-            return Ok((nothing, !files.is_empty()));
+            let empty = LoadedQueue { first_file: None, end: 0, min: 0, min_physical: i64::MAX };
+            return Ok((empty, !files.is_empty()));
         };
-        let oldest = self.unbroken_row(queue, &files[..used]);
-        let end = partition_point_near(newest, newest + self.file_units, |at| pages.unit(at).map(good))?;
-        let before = |unit: Unit| unit.is_blank() || unit.physical < first;
-        let min = partition_point_near(oldest, end, |at| pages.unit(at).map(before))?;
-        let min_physical = if min < end { pages.unit(min)?.physical.0 } else { i64::MAX };
-        let more = used < files.len() || (end < newest + self.file_units && pages.unit(end)?.is_written());
-        Ok((OnDisk { first_file: Some(oldest), end, min, min_physical }, more))
+        let oldest = self.first_contiguous_file(queue, &files[..used]);
+        let end = partition_point_near(newest, newest + self.file_units, |at| reader.unit(at).map(is_valid))?;
+        let before = |unit: Unit| unit.is_blank() || unit.physical < log_start;
+        let min = partition_point_near(oldest, end, |at| reader.unit(at).map(before))?;
+        let min_physical = if min < end { reader.unit(min)?.physical.0 } else { i64::MAX };
+        let needs_trim = used < files.len() || (end < newest + self.file_units && reader.unit(end)?.is_written());
+        Ok((LoadedQueue { first_file: Some(oldest), end, min, min_physical }, needs_trim))
     }
 
     /// First file of the newest unbroken row that ends with the last of these files.
-    fn unbroken_row(&self, queue: &Queue, files: &[i64]) -> i64 {
+    fn first_contiguous_file(&self, queue: &Queue, files: &[i64]) -> i64 {
         let gap = files.windows(2).rposition(|pair| pair[0] + self.file_units != pair[1]);
         if let Some(gap) = gap {
             let unit = files[gap] + self.file_units;
@@ -157,9 +157,9 @@ impl Queues {
     }
 
     /// First units of the files of a queue, in order.
-    fn files_of(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<i64>, Error> {
+    fn list_files(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<i64>, Error> {
         let mut files: Vec<i64> = Vec::new();
-        for (bytes, entry) in self.entries_of(disk, queue)? {
+        for (bytes, entry) in self.list_entries(disk, queue)? {
             if entry.len != self.file_bytes() {
                 return Err(Error::FileSize {
                     path: self.queue_dir(queue).join(entry.name),
@@ -175,14 +175,14 @@ impl Queues {
 
     /// The files with their offsets, by offset. An empty file was made and lost its length in a crash: nothing in it or behind
     /// it was ever durable, so these go, and the log fills them again.
-    fn entries_of(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<(i64, Entry)>, Error> {
+    fn list_entries(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<(i64, DirEntry)>, Error> {
         let dir = self.queue_dir(queue);
         let entries = disk.list(&dir).map_err(Error::io("list", &dir))?;
-        let offset = |entry: Entry| layout::parse_offset_name(&entry.name).map(|offset| (offset, entry));
+        let offset = |entry: DirEntry| layout::parse_offset_name(&entry.name).map(|offset| (offset, entry));
         let mut files: Vec<_> = entries.into_iter().filter(|entry| !entry.is_dir).filter_map(offset).collect();
         files.sort_by_key(|(offset, _)| *offset);
-        let whole = files.iter().position(|(_, entry)| entry.len == 0).unwrap_or(files.len());
-        for (_, entry) in files.drain(whole..).rev() {
+        let nonempty_count = files.iter().position(|(_, entry)| entry.len == 0).unwrap_or(files.len());
+        for (_, entry) in files.drain(nonempty_count..).rev() {
             let path = dir.join(entry.name);
             disk.remove(&path).map_err(Error::io("delete", &path))?;
         }
@@ -194,25 +194,25 @@ impl Queues {
         let dir = self.queue_dir(queue);
         let end = queue.file_end();
         let mut removed = false;
-        for (bytes, entry) in self.entries_of(disk, queue)? {
+        for (bytes, entry) in self.list_entries(disk, queue)? {
             let file = bytes / UNIT_BYTES as i64;
             let path = dir.join(&entry.name);
             if !queue.uses_file(file) {
                 self.files.remove(FileId::Queue(queue.serial, file), &path)?;
                 removed = true;
-            } else if end < file + self.file_units && self.is_used(queue, file, end - file)? {
-                let open = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
+            } else if end < file + self.file_units && self.has_data_at(queue, file, end - file)? {
+                let handle = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
                 let from = (end - file).unsigned_abs() * UNIT_BYTES as u64;
-                open.zero(from, self.file_bytes() - from).map_err(Error::io("erase", &path))?;
-                open.sync().map_err(Error::io("sync", &path))?;
+                handle.zero(from, self.file_bytes() - from).map_err(Error::io("erase", &path))?;
+                handle.sync().map_err(Error::io("sync", &path))?;
             }
         }
         if removed { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
     }
 
     /// Whether anything stands at this place of a file.
-    fn is_used(&self, queue: &Queue, file: i64, at: i64) -> Result<bool, Error> {
-        match self.read_file(queue, file, at, 1, Patience::MayBlock) {
+    fn has_data_at(&self, queue: &Queue, file: i64, at: i64) -> Result<bool, Error> {
+        match self.read_file(queue, file, at, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().is_some_and(|unit| unit.to_bytes() != [0; UNIT_BYTES])),
             Err(ReadError::Failed(error)) => Err(error),
             Err(ReadError::WouldBlock) => Ok(true),

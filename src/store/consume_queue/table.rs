@@ -7,22 +7,22 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use hashbrown::HashMap;
 
-use super::end_offsets::Told;
-use super::queue::{Due, Numbering, Queue, QueueWrite, TailsDue, UNIT_BYTES, Unit};
+use super::end_offsets::QueueEndsFile;
+use super::queue::{WriteLists, OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, Unit};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::lite;
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
 
 /// A file that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TouchedFile {
+pub(crate) struct WrittenFile {
     /// Its first unit.
-    pub(crate) unit: i64,
+    pub(crate) first_unit: i64,
     /// It may have been made for this write: its folder must be synced, too.
     pub(crate) is_new: bool,
 }
@@ -31,7 +31,7 @@ pub(crate) struct TouchedFile {
 #[derive(Clone)]
 pub(crate) struct QueueFile {
     pub(crate) queue: Arc<Queue>,
-    pub(crate) file: TouchedFile,
+    pub(crate) file: WrittenFile,
 }
 
 /// The queues of one topic, by id. As a rule these count from 0, and a queue stands where its id says.
@@ -40,8 +40,8 @@ pub(crate) struct TopicQueues(Vec<(QueueId, Arc<Queue>)>);
 
 impl TopicQueues {
     fn get(&self, id: QueueId) -> Option<&Arc<Queue>> {
-        let likely = usize::try_from(id.0).ok().and_then(|index| self.0.get(index)).filter(|(found, _)| *found == id);
-        let found = likely.or_else(|| self.0.binary_search_by_key(&id, |(id, _)| *id).ok().map(|index| &self.0[index]));
+        let direct_hit = usize::try_from(id.0).ok().and_then(|index| self.0.get(index)).filter(|(found, _)| *found == id);
+        let found = direct_hit.or_else(|| self.0.binary_search_by_key(&id, |(id, _)| *id).ok().map(|index| &self.0[index]));
         found.map(|(_, queue)| queue)
     }
 
@@ -63,7 +63,7 @@ impl TopicQueues {
 }
 
 /// The queues by topic and id; readers find theirs without waiting for anything but another look-up.
-pub(crate) struct Queues {
+pub(crate) struct QueueTable {
     pub(crate) files: Arc<OpenFiles>,
     pub(crate) dir: PathBuf,
     /// Units of one file.
@@ -77,20 +77,20 @@ pub(crate) struct Queues {
     /// Where the units in memory are.
     pub(crate) slabs: Slabs,
     /// Topics whose folders are to be deleted: until then their new queues stay in memory, or they would be deleted, too.
-    doomed: Mutex<BTreeSet<String>>,
+    pending_deletion: Mutex<BTreeSet<String>>,
     /// Which of their ends are on disk as another broker has told them.
-    pub(crate) told: Told,
+    pub(crate) ends_file: QueueEndsFile,
     /// Names in the table that are those of lite topics.
     pub(super) lite_count: AtomicUsize,
     removals: AtomicU64,
 }
 
-impl Queues {
-    pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, told: Told) -> Queues {
+impl QueueTable {
+    pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
         let file_units = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let serial = AtomicU64::new(0);
-        let (table, dirty, long, doomed) = (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
-        Queues {
+        let (table, dirty, long, pending_deletion) = (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
+        QueueTable {
             files,
             dir,
             file_units,
@@ -100,8 +100,8 @@ impl Queues {
             dirty,
             long,
             slabs: Slabs::default(),
-            doomed,
-            told,
+            pending_deletion,
+            ends_file,
             lite_count: AtomicUsize::new(0),
         }
     }
@@ -142,39 +142,39 @@ impl Queues {
         if let Some(found) = queues.get(queue) {
             return Arc::clone(found);
         }
-        let made = Arc::new(Queue::new(name, queue, self.serial.fetch_add(1, Ordering::Relaxed)));
+        let created = Arc::new(Queue::new(name, queue, self.serial.fetch_add(1, Ordering::Relaxed)));
         if queues.is_empty() {
-            self.count_new(topic);
+            self.count_if_lite(topic);
         }
-        queues.add(&made);
-        made
+        queues.add(&created);
+        created
     }
 
-    /// Forgets a topic's queues and returns them; [`Queues::delete_files`] must follow.
+    /// Forgets a topic's queues and returns them; [`QueueTable::delete_files`] must follow.
     pub(crate) fn remove(&self, topic: &str) -> Vec<Arc<Queue>> {
-        self.doomed.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
+        self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
-        self.told.is_out_of_date();
+        self.ends_file.mark_dirty();
         self.removals.fetch_add(1, Ordering::Relaxed);
         self.lite_count.fetch_sub(usize::from(removed.is_some() && lite::split(topic).is_some()), Ordering::Relaxed);
-        let below = if lite::split(topic).is_none() { self.lite(Some(topic)) } else { Vec::new() };
+        let lite_queues = if lite::split(topic).is_none() { self.lite_queue_names(Some(topic)) } else { Vec::new() };
         removed
             .iter()
             .flat_map(TopicQueues::iter)
             .cloned()
-            .chain(below.iter().flat_map(|name| self.remove(name)))
+            .chain(lite_queues.iter().flat_map(|name| self.remove(name)))
             .collect()
     }
 
     /// Removes a topic's queues while the record that deletes them is dispatched. Returns the number of units that
-    /// memory held for them; [`Queues::delete_files`] must follow.
+    /// memory held for them; [`QueueTable::delete_files`] must follow.
     ///
     /// The next message makes a queue again and counts from 0. If the leader has numbered messages behind the record
     /// already, the new queue begins with those numbers instead, so that no send has to wait for a deletion to commit.
-    pub(super) fn remove_at_record(&self, topic: &str, numbering: Numbering) -> usize {
+    pub(super) fn remove_at_record(&self, topic: &str, numbering: OffsetSource) -> usize {
         let mut units = 0;
         for old in self.remove(topic) {
-            if let Some(next) = old.assigned_ahead(numbering) {
+            if let Some(next) = old.next_offset_if_ahead(numbering) {
                 self.successor(&old).assign_from(next);
             }
             units += old.delete();
@@ -188,16 +188,16 @@ impl Queues {
     }
 
     /// A name comes into the table.
-    pub(super) fn count_new(&self, topic: &str) {
+    pub(super) fn count_if_lite(&self, topic: &str) {
         self.lite_count.fetch_add(usize::from(lite::split(topic).is_some()), Ordering::Relaxed);
     }
 
     /// Names of the queues of the lite topics of one topic or of all, sorted. They go with their topic.
-    pub(crate) fn lite(&self, parent: Option<&str>) -> Vec<Arc<str>> {
-        let is_meant =
-            |name: &&Arc<str>| lite::split(name).is_some_and(|(of, _)| parent.is_none_or(|parent| parent == of));
+    pub(crate) fn lite_queue_names(&self, parent: Option<&str>) -> Vec<Arc<str>> {
+        let matches_parent =
+            |name: &&Arc<str>| lite::split(name).is_some_and(|(owner_topic, _)| parent.is_none_or(|parent| parent == owner_topic));
         let mut names: Vec<_> =
-            self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(is_meant).cloned().collect();
+            self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(matches_parent).cloned().collect();
         names.sort();
         names
     }
@@ -207,50 +207,50 @@ impl Queues {
         let dir = self.dir.join(topic);
         let removed = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
         // Also after a failure: no queue may be left out of a checkpoint for ever.
-        let below: Vec<String> = {
-            let (mut doomed, prefix) =
-                (self.doomed.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));
-            doomed.remove(topic);
-            doomed.range(prefix.clone()..).take_while(|name| name.starts_with(&prefix)).cloned().collect()
+        let lite_queues: Vec<String> = {
+            let (mut pending_deletion, prefix) =
+                (self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));
+            pending_deletion.remove(topic);
+            pending_deletion.range(prefix.clone()..).take_while(|name| name.starts_with(&prefix)).cloned().collect()
         };
-        below.iter().map(|name| self.delete_files(disk, name)).fold(removed, Result::and)
+        lite_queues.iter().map(|name| self.delete_files(disk, name)).fold(removed, Result::and)
     }
 
     /// Whether a topic's files are still to be deleted.
-    pub(crate) fn is_doomed(&self, topic: &str) -> bool {
-        self.doomed.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
+    pub(crate) fn is_pending_deletion(&self, topic: &str) -> bool {
+        self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
     }
 
     /// Puts a queue on the lists that it has to be on since units were added.
-    pub(crate) fn list(&self, queue: &Arc<Queue>, due: Due) {
-        if due.dirty {
+    pub(crate) fn add_to_write_lists(&self, queue: &Arc<Queue>, lists: WriteLists) {
+        if lists.dirty {
             self.dirty.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
         }
-        if due.long {
+        if lists.long {
             self.long.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
         }
     }
 
-    /// Takes the queues whose units are to be written; [`Queue::unwritten`] must be asked of each.
-    pub(crate) fn take_due(&self, due: TailsDue) -> Vec<Arc<Queue>> {
-        let list = match due {
-            TailsDue::All => {
-                self.slabs.begin_anew();
+    /// Takes the queues whose units are to be written; [`Queue::prepare_write`] must be asked of each.
+    pub(crate) fn take_write_list(&self, selection: TailSelection) -> Vec<Arc<Queue>> {
+        let list = match selection {
+            TailSelection::All => {
+                self.slabs.release_current();
                 &self.dirty
             }
-            TailsDue::Long => &self.long,
+            TailSelection::Long => &self.long,
         };
         std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// At least the number of queues with units in memory.
-    pub(crate) fn dirty_max(&self) -> i64 {
+    pub(crate) fn dirty_upper_bound(&self) -> i64 {
         let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
         i64::try_from(dirty.len()).unwrap_or(i64::MAX)
     }
 
     /// Whether a tail is worth a write.
-    pub(crate) fn has_long(&self) -> bool {
+    pub(crate) fn has_long_tails(&self) -> bool {
         !self.long.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
@@ -261,7 +261,7 @@ impl Queues {
     }
 
     /// How many queues were loaded or created since the store was opened.
-    pub(crate) fn created(&self) -> u64 {
+    pub(crate) fn created_count(&self) -> u64 {
         self.serial.load(Ordering::Relaxed)
     }
 
@@ -271,15 +271,15 @@ impl Queues {
     }
 
     /// Numbers that the messages of all queues have counted here, added up.
-    pub(crate) fn messages(&self) -> i64 {
+    pub(crate) fn message_count(&self) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
-        table.values().flat_map(TopicQueues::iter).map(|queue| queue.counted()).sum()
+        table.values().flat_map(TopicQueues::iter).map(|queue| queue.message_count()).sum()
     }
 
     /// Messages that queues hold, of these topics.
-    pub(crate) fn held(&self, counts: impl Fn(&str) -> bool) -> i64 {
+    pub(crate) fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
-        let topics = table.iter().filter(|(topic, _)| counts(topic));
+        let topics = table.iter().filter(|(topic, _)| includes_topic(topic));
         let ranges = topics.flat_map(|(_, queues)| queues.iter()).map(|queue| queue.range());
         ranges.map(|range| range.max - range.min).sum()
     }
@@ -306,7 +306,7 @@ impl Queues {
     }
 
     /// First unit of the file that holds `unit`.
-    pub(super) fn file_of(&self, unit: i64) -> i64 {
+    pub(super) fn file_start(&self, unit: i64) -> i64 {
         unit - unit.rem_euclid(self.file_units)
     }
 
@@ -324,28 +324,28 @@ impl Queues {
         queue: &Queue,
         from: i64,
         count: usize,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Vec<Unit>, ReadError> {
-        let split = queue.split(from, count);
-        let mut units = Vec::with_capacity(split.in_files + split.tail.len());
-        while units.len() < split.in_files {
+        let locations = queue.locate_units(from, count);
+        let mut units = Vec::with_capacity(locations.in_files + locations.tail.len());
+        while units.len() < locations.in_files {
             let at = from + i64::try_from(units.len()).unwrap_or(0);
-            let file = self.file_of(at);
+            let file = self.file_start(at);
             let in_file = usize::try_from(file + self.file_units - at).unwrap_or(0);
-            let wanted = (split.in_files - units.len()).min(in_file);
-            match self.read_file(queue, file, at - file, wanted, patience) {
+            let wanted = (locations.in_files - units.len()).min(in_file);
+            match self.read_file(queue, file, at - file, wanted, read_mode) {
                 Ok(more) => units.extend(more),
                 // Retention deleted the file since the look at the queue.
                 Err(ReadError::Failed(_)) if queue.first_file().is_some_and(|first| first > file) => return Ok(vec![]),
-                Err(ReadError::Failed(_)) if queue.cuts() != split.cuts => return Ok(vec![]),
+                Err(ReadError::Failed(_)) if queue.truncations() != locations.truncations => return Ok(vec![]),
                 Err(error) => return Err(error),
             }
         }
-        if split.in_files > 0 && queue.cuts() != split.cuts {
+        if locations.in_files > 0 && queue.truncations() != locations.truncations {
             // The files may hold other units by now.
             return Ok(vec![]);
         }
-        units.extend(split.tail);
+        units.extend(locations.tail);
         Ok(units)
     }
 
@@ -355,19 +355,19 @@ impl Queues {
         file: i64,
         at: i64,
         count: usize,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Vec<Unit>, ReadError> {
         let id = FileId::Queue(queue.serial, file);
-        let open = match (self.files.cached(id), patience) {
-            (Some(open), _) => open,
-            (None, Patience::CachedOnly) => return Err(ReadError::WouldBlock),
-            (None, Patience::MayBlock) => self.files.get(id, &self.path_of(queue, file), OpenMode::Existing)?,
+        let handle = match (self.files.cached(id), read_mode) {
+            (Some(handle), _) => handle,
+            (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
+            (None, ReadMode::Blocking) => self.files.get(id, &self.path_of(queue, file), OpenMode::Existing)?,
         };
         let mut bytes = vec![0; count * UNIT_BYTES];
-        let within = at.unsigned_abs() * UNIT_BYTES as u64;
-        let read = match patience {
-            Patience::MayBlock => open.read_exact_at(within, &mut bytes).map(|()| true),
-            Patience::CachedOnly => open.try_read_exact_at(within, &mut bytes),
+        let file_offset = at.unsigned_abs() * UNIT_BYTES as u64;
+        let read = match read_mode {
+            ReadMode::Blocking => handle.read_exact_at(file_offset, &mut bytes).map(|()| true),
+            ReadMode::CacheOnly => handle.try_read_exact_at(file_offset, &mut bytes),
         };
         match read {
             Ok(true) => Ok(bytes.as_chunks::<UNIT_BYTES>().0.iter().map(Unit::from_bytes).collect()),
@@ -377,40 +377,40 @@ impl Queues {
     }
 
     /// Writes units into the files; returns the files touched, for a later sync.
-    pub(crate) fn write(&self, disk: &dyn Disk, write: &QueueWrite) -> Result<Vec<TouchedFile>, Error> {
-        let mut touched = Vec::new();
+    pub(crate) fn write(&self, disk: &dyn Disk, write: &QueueWrite) -> Result<Vec<WrittenFile>, Error> {
+        let mut written_files = Vec::new();
         let mut at = write.from;
         let mut rest = write.bytes.as_slice();
-        if write.fresh {
+        if write.is_first_write {
             let dir = self.queue_dir(&write.queue);
             disk.create_dir(&dir).map_err(Error::io("create", &dir))?;
         }
         while !rest.is_empty() {
-            let file = self.file_of(at);
+            let file = self.file_start(at);
             let in_file = usize::try_from(file + self.file_units - at).unwrap_or(0);
-            let (now, later) = rest.split_at(rest.len().min(in_file * UNIT_BYTES));
+            let (current, remaining) = rest.split_at(rest.len().min(in_file * UNIT_BYTES));
             let path = self.path_of(&write.queue, file);
             let mode = OpenMode::Create { len: self.file_bytes() };
-            let open = self.files.get(FileId::Queue(write.queue.serial, file), &path, mode)?;
-            let blanks = if write.fresh && at == write.from { at - file } else { 0 };
+            let handle = self.files.get(FileId::Queue(write.queue.serial, file), &path, mode)?;
+            let blanks = if write.is_first_write && at == write.from { at - file } else { 0 };
             let mut bytes = Unit::BLANK.to_bytes().repeat(usize::try_from(blanks).unwrap_or(0));
-            bytes.extend_from_slice(now);
-            let within = (at - blanks - file).unsigned_abs() * UNIT_BYTES as u64;
-            open.write_all_at(within, &bytes).map_err(Error::io("write", &path))?;
+            bytes.extend_from_slice(current);
+            let file_offset = (at - blanks - file).unsigned_abs() * UNIT_BYTES as u64;
+            handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
             // A file with nothing but blanks may be of an earlier life, which ended before it had synced the folder.
             let is_new = at - blanks == file || at == write.queue.range().min.0;
-            touched.push(TouchedFile { unit: file, is_new });
-            at += i64::try_from(now.len() / UNIT_BYTES).unwrap_or(0);
-            rest = later;
+            written_files.push(WrittenFile { first_unit: file, is_new });
+            at += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
+            rest = remaining;
         }
-        Ok(touched)
+        Ok(written_files)
     }
 
     /// Syncs one file.
     pub(crate) fn sync(&self, queue: &Queue, file: i64) -> Result<(), Error> {
         let path = self.path_of(queue, file);
-        let open = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
-        open.sync().map_err(Error::io("sync", &path))
+        let handle = self.files.get(FileId::Queue(queue.serial, file), &path, OpenMode::Existing)?;
+        handle.sync().map_err(Error::io("sync", &path))
     }
 
     /// The largest position that any queue points to.
@@ -424,14 +424,14 @@ impl Queues {
     }
 
     /// Moves the beginning of a queue to its first unit that points at or behind `first`.
-    pub(crate) fn advance_min(&self, queue: &Queue, first: PhysicalOffset) -> Result<(), Error> {
-        let cuts = queue.cuts();
+    pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
+        let truncations = queue.truncations();
         let range = queue.range();
         let found = partition_point(range.min.0, range.max.0, |unit| {
-            Ok(self.read_one(queue, unit)?.is_none_or(|unit| unit.is_blank() || unit.physical < first))
+            Ok(self.read_one(queue, unit)?.is_none_or(|unit| unit.is_blank() || unit.physical < log_start))
         })?;
         let physical = if found < range.max.0 { self.read_one(queue, found)? } else { None };
-        queue.set_min(found, physical.map_or(i64::MAX, |unit| unit.physical.0), cuts);
+        queue.set_min(found, physical.map_or(i64::MAX, |unit| unit.physical.0), truncations);
         Ok(())
     }
 
@@ -443,7 +443,7 @@ impl Queues {
     }
 
     /// The number of the first unit that points at or behind `end`; none when the queue has no such unit.
-    pub(crate) fn first_behind(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
+    pub(crate) fn first_offset_at_or_after(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
         let range = queue.range();
         let is_before =
             |unit| Ok(self.read_one(queue, unit)?.is_none_or(|unit| unit.is_blank() || unit.physical < end));
@@ -455,14 +455,14 @@ impl Queues {
 
     /// Deletes files all of whose units are before the beginning of the queue; the newest file stays.
     pub(crate) fn delete_expired(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
-        let cuts = queue.cuts();
+        let truncations = queue.truncations();
         let min = queue.range().min.0;
         let Some(first_file) = queue.first_file() else { return Ok(()) };
-        let newest = self.file_of((queue.file_end() - 1).max(0));
+        let newest = self.file_start((queue.file_end() - 1).max(0));
         let mut file = first_file;
         while file + self.file_units <= min && file < newest {
             let path = self.path_of(queue, file);
-            if !queue.set_first_file(file + self.file_units, cuts) {
+            if !queue.set_first_file(file + self.file_units, truncations) {
                 break;
             }
             self.files.close(|id| id == FileId::Queue(queue.serial, file));
@@ -473,7 +473,7 @@ impl Queues {
     }
 
     fn read_one(&self, queue: &Queue, unit: i64) -> Result<Option<Unit>, Error> {
-        match self.read(queue, unit, 1, Patience::MayBlock) {
+        match self.read(queue, unit, 1, ReadMode::Blocking) {
             Ok(units) => Ok(units.first().copied()),
             Err(ReadError::Failed(error)) => Err(error),
             Err(ReadError::WouldBlock) => Ok(None),

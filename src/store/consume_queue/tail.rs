@@ -18,28 +18,28 @@ const SLAB_BYTES: usize = 256 << 10;
 /// Units of the smallest tail; each larger one has four times as many.
 const UNITS_MIN: usize = 4;
 /// A larger tail has memory of its own: it belongs to one of few busy queues, and is written soon.
-const UNITS_SHARED_MAX: usize = 64;
+const SLAB_UNITS_MAX: usize = 64;
 
 /// Memory for the tails of a store. A slab is free again when no tail is left in it, at the latest when all have been written.
 #[derive(Default)]
 pub(crate) struct Slabs {
-    newest: Mutex<BytesMut>,
+    current: Mutex<BytesMut>,
 }
 
 impl Slabs {
-    fn take(&self, units: usize) -> BytesMut {
-        let wanted = units * UNIT_BYTES;
-        let mut slab = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        if slab.capacity() < wanted {
+    fn allocate(&self, units: usize) -> BytesMut {
+        let len = units * UNIT_BYTES;
+        let mut slab = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if slab.capacity() < len {
             *slab = BytesMut::with_capacity(SLAB_BYTES);
         }
-        let rest = slab.split_off(wanted);
+        let rest = slab.split_off(len);
         std::mem::replace(&mut *slab, rest)
     }
 
     /// All tails are about to go, and no slab is to stay for the sake of those that come.
-    pub(super) fn begin_anew(&self) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
+    pub(super) fn release_current(&self) {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
     }
 }
 
@@ -63,9 +63,9 @@ impl Tail {
     pub(crate) fn push(&mut self, unit: Unit, slabs: &Slabs, is_busy: bool) {
         if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
             let units = (self.len() * 4).max(UNITS_MIN);
-            let mut larger = match units <= UNITS_SHARED_MAX && !is_busy {
-                true => slabs.take(units),
-                false => BytesMut::with_capacity((self.len() * 2).max(UNITS_SHARED_MAX) * UNIT_BYTES),
+            let mut larger = match units <= SLAB_UNITS_MAX && !is_busy {
+                true => slabs.allocate(units),
+                false => BytesMut::with_capacity((self.len() * 2).max(SLAB_UNITS_MAX) * UNIT_BYTES),
             };
             larger.extend_from_slice(&self.bytes);
             self.bytes = larger;
@@ -107,25 +107,25 @@ mod tests {
     use super::*;
     use crate::protocol::ids::PhysicalOffset;
 
-    fn unit(number: usize) -> Unit {
-        Unit { physical: PhysicalOffset(i64::try_from(number).unwrap()), size: 1, tags_code: -1 }
+    fn unit(sequence: usize) -> Unit {
+        Unit { physical: PhysicalOffset(i64::try_from(sequence).unwrap()), size: 1, tags_code: -1 }
     }
 
     #[test]
-    fn tails_beside_each_other_keep_their_units() {
+    fn tails_that_share_a_slab_keep_their_units() {
         let slabs = Slabs::default();
         let mut tails: Vec<Tail> = (0..5).map(|_| Tail::default()).collect();
-        for number in 0..500 {
+        for sequence in 0..500 {
             for (index, tail) in tails.iter_mut().enumerate() {
-                tail.push(unit(number * 10 + index), &slabs, index == 4);
-                if number == 300 {
+                tail.push(unit(sequence * 10 + index), &slabs, index == 4);
+                if sequence == 300 {
                     tail.remove_first(100 + index);
                 }
             }
         }
         for (index, tail) in tails.iter_mut().enumerate() {
             let first = 100 + index;
-            let expect: Vec<Unit> = (first..500).map(|number| unit(number * 10 + index)).collect();
+            let expect: Vec<Unit> = (first..500).map(|sequence| unit(sequence * 10 + index)).collect();
             assert_eq!(tail.units(0, usize::MAX), expect);
             assert_eq!(tail.units(7, 3), expect[7..10]);
             tail.truncate(2);

@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
 
-use super::queue::Numbering;
+use super::queue::OffsetSource;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
-use crate::store::read::queue_scan::RunLimit;
+use crate::store::read::queue_scan::ScanLimit;
 use crate::store::read::view::View;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
@@ -28,7 +28,7 @@ use crate::store::shared::Shared;
 const TOMBSTONES_MAX: usize = 200_000;
 
 /// One read of the tombstones at startup.
-const RUN: RunLimit = RunLimit { messages: 4_096, bytes: 1 << 20 };
+const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// The topic that a tombstone names; none if the record is damaged.
 pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
@@ -37,9 +37,9 @@ pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
 
 /// Removes the queues of a tombstone's topic, if it has any. Returns the topic with the number of units that memory held
 /// for it; the caller has their files deleted.
-pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: Numbering) -> Option<(String, usize)> {
+pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: OffsetSource) -> Option<(String, usize)> {
     // The leader that wrote the tombstone deleted the queues then. Those that it has now belong to a new topic.
-    let topic = deleted_topic(tombstone).filter(|topic| numbering != Numbering::Own && shared.queues.has(topic))?;
+    let topic = deleted_topic(tombstone).filter(|topic| numbering != OffsetSource::Local && shared.queues.has(topic))?;
     Some((topic.to_owned(), shared.queues.remove_at_record(topic, numbering)))
 }
 
@@ -53,7 +53,7 @@ struct State {
     all: VecDeque<(PhysicalOffset, Arc<str>)>,
     newest: HashMap<Arc<str>, PhysicalOffset>,
     /// The log up to here was written by an earlier leader, and may hold tombstones that are not dispatched yet.
-    inherited: PhysicalOffset,
+    inherited_end: PhysicalOffset,
 }
 
 impl Tombstones {
@@ -61,35 +61,35 @@ impl Tombstones {
     pub(crate) fn load(view: &View) -> Result<(), Error> {
         let mut from = QueueOffset(0);
         loop {
-            let run = match view.read_run(TOPIC_TOMBSTONES, QueueId(0), from, RUN, Patience::MayBlock) {
-                Ok(run) if run.next > from => run,
+            let scan = match view.scan_queue(TOPIC_TOMBSTONES, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
+                Ok(scan) if scan.next > from => scan,
                 Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
                 Err(ReadError::Failed(error)) => return Err(error),
             };
-            for bytes in run.entries.iter().filter_map(|entry| entry.record.as_ref()) {
+            for bytes in scan.entries.iter().filter_map(|entry| entry.record.as_ref()) {
                 if let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) {
-                    view.shared.tombstones.add(&record, view.shared.log.first());
+                    view.shared.tombstones.add(&record, view.shared.log.start());
                 }
             }
-            from = run.next;
+            from = scan.next;
         }
     }
 
     /// Remembers the next tombstone of the log, which begins at `first`.
-    pub(crate) fn add(&self, record: &RecordView<'_>, first: PhysicalOffset) {
+    pub(crate) fn add(&self, record: &RecordView<'_>, log_start: PhysicalOffset) {
         if let Some(topic) = deleted_topic(record) {
-            self.lock().add(record.physical_offset, topic.into(), first);
+            self.lock().add(record.physical_offset, topic.into(), log_start);
         }
     }
 
     /// This store leads from `end` on.
-    pub(crate) fn inherit(&self, end: PhysicalOffset) {
-        self.lock().inherited = end;
+    pub(crate) fn set_inherited_end(&self, end: PhysicalOffset) {
+        self.lock().inherited_end = end;
     }
 
     /// The log was truncated to `end`.
-    pub(crate) fn cut_back(&self, end: PhysicalOffset) {
-        self.lock().cut_back(end);
+    pub(crate) fn truncate(&self, end: PhysicalOffset) {
+        self.lock().truncate(end);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -98,12 +98,12 @@ impl Tombstones {
 }
 
 impl State {
-    fn add(&mut self, position: PhysicalOffset, topic: Arc<str>, first: PhysicalOffset) {
+    fn add(&mut self, position: PhysicalOffset, topic: Arc<str>, log_start: PhysicalOffset) {
         self.newest.insert(Arc::clone(&topic), position);
         self.all.push_back((position, topic));
         loop {
             let is_full = self.all.len() > TOMBSTONES_MAX;
-            let Some((position, topic)) = self.all.pop_front_if(|(oldest, _)| is_full || *oldest < first) else {
+            let Some((position, topic)) = self.all.pop_front_if(|(oldest, _)| is_full || *oldest < log_start) else {
                 break;
             };
             if self.newest.get(&topic) == Some(&position) {
@@ -112,15 +112,15 @@ impl State {
         }
     }
 
-    fn cut_back(&mut self, end: PhysicalOffset) {
-        self.inherited = self.inherited.min(end);
+    fn truncate(&mut self, end: PhysicalOffset) {
+        self.inherited_end = self.inherited_end.min(end);
         self.all.retain(|(position, _)| *position < end);
         self.newest = self.all.iter().map(|(position, topic)| (Arc::clone(topic), *position)).collect();
     }
 
     fn is_deleted_after(&self, topic: &str, position: PhysicalOffset, dispatched: PhysicalOffset) -> Option<bool> {
         let is_deleted = self.newest.get(topic).is_some_and(|tombstone| position < *tombstone);
-        (is_deleted || self.inherited <= dispatched.max(position)).then_some(is_deleted)
+        (is_deleted || self.inherited_end <= dispatched.max(position)).then_some(is_deleted)
     }
 }
 
@@ -147,15 +147,15 @@ mod tests {
             state.add(PhysicalOffset(position), "t".into(), PhysicalOffset(0));
         }
         assert_eq!(deleted(&state, [50, 150, 250]), [true, true, false].map(Some));
-        state.cut_back(PhysicalOffset(200));
+        state.truncate(PhysicalOffset(200));
         assert_eq!(deleted(&state, [50, 150, 250]), [true, false, false].map(Some));
         state.add(PhysicalOffset(200), "u".into(), PhysicalOffset(101));
         assert_eq!((state.all.len(), state.newest.len()), (1, 1));
     }
 
     #[test]
-    fn the_undispatched_log_of_an_earlier_leader_leaves_the_question_open() {
-        let mut state = State { inherited: PhysicalOffset(400), ..State::default() };
+    fn deletion_is_unknown_until_the_previous_leaders_log_is_dispatched() {
+        let mut state = State { inherited_end: PhysicalOffset(400), ..State::default() };
         state.add(PhysicalOffset(100), "t".into(), PhysicalOffset(0));
         assert_eq!(deleted(&state, [50, 150, 400]), [Some(true), None, Some(false)]);
     }

@@ -13,25 +13,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::dispatcher::{self, Arrival, Dispatched, Gap};
+use super::dispatcher::{self, Arrival, Dispatched, QueueGap};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::commit_log::append::{Chunk, Digested, Place};
-use crate::store::commit_log::record::{self, Found};
-use crate::store::consume_queue::queue::{Numbering, Queue};
+use crate::store::commit_log::append::{Chunk, DigestedRecord, QueueAssignment};
+use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::consume_queue::queue::{OffsetSource, Queue};
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// Bytes of the log kept for dispatch. With SYNC_FLUSH they wait for the sync; at 200 MB/s this is 40 ms of them.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 /// Room for chunks that stays when there are none.
-const CHUNKS_KEPT: usize = 4;
+const IDLE_CHUNK_CAPACITY: usize = 4;
 /// Bytes read when the log must be read again.
 const READ_BACK_BYTES: usize = 1 << 20;
 
 /// The state of dispatch.
-pub(crate) struct Follow {
+pub(crate) struct Reput {
     chunks: VecDeque<Chunk>,
     chunk_bytes: usize,
     dispatched: PhysicalOffset,
@@ -40,62 +40,62 @@ pub(crate) struct Follow {
     /// A read of the log runs, or is wanted for so many bytes.
     read_back: ReadBack,
     /// Topics deleted while records of theirs were not dispatched yet: those before the position have no queue any more.
-    deleted: HashMap<String, PhysicalOffset>,
+    deleted_topics: HashMap<String, PhysicalOffset>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadBack {
     None,
-    Wanted(usize),
+    Requested(usize),
     Running,
 }
 
 /// Why dispatch cannot go on.
 #[derive(Debug)]
-pub(crate) enum Stuck {
+pub(crate) enum ReputError {
     /// The log does not hold at this position what was written there.
-    Damaged { position: PhysicalOffset, reason: String },
+    Corrupt { position: PhysicalOffset, reason: String },
     /// Messages are missing in a queue.
-    Gap(Gap),
+    Gap(QueueGap),
 }
 
 /// Who assigned the numbers of the records to dispatch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Numbers {
+pub(crate) enum OffsetOrigin {
     /// A master, all of them.
-    Followed,
+    Replicated,
     /// This store, from a position on; a former master before it.
-    OwnFrom(PhysicalOffset),
+    LocalFrom(PhysicalOffset),
 }
 
-impl Numbers {
-    fn of(self, position: PhysicalOffset) -> Numbering {
+impl OffsetOrigin {
+    fn source_at(self, position: PhysicalOffset) -> OffsetSource {
         match self {
-            Numbers::Followed => Numbering::Followed,
-            Numbers::OwnFrom(start) if position < start => Numbering::Inherited,
-            Numbers::OwnFrom(_) => Numbering::Own,
+            OffsetOrigin::Replicated => OffsetSource::Replicated,
+            OffsetOrigin::LocalFrom(start) if position < start => OffsetSource::Inherited,
+            OffsetOrigin::LocalFrom(_) => OffsetSource::Local,
         }
     }
 }
 
 /// What dispatch did.
-pub(crate) struct News<'a> {
+pub(crate) struct ReputOutput<'a> {
     pub(crate) arrivals: &'a mut Vec<Arrival>,
     /// Units in memory, more or less than before.
-    pub(crate) grown: isize,
+    pub(crate) tail_growth: isize,
     /// Queues whose files hold units that are gone.
     pub(crate) restarted: Vec<Arc<Queue>>,
     /// Changes of the tables of the group to which the log belongs: where each record starts, and the record.
-    pub(crate) changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
+    pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
     /// Topics that records have deleted: the files of their queues are to go.
-    pub(crate) gone: Vec<String>,
+    pub(crate) deleted_topics: Vec<String>,
 }
 
-impl News<'_> {
+impl ReputOutput<'_> {
     fn add(&mut self, dispatched: Dispatched) {
         let Dispatched::Readable(enqueued) = dispatched else { return };
         self.arrivals.push(enqueued.arrival);
-        self.grown += enqueued.grown;
+        self.tail_growth += enqueued.tail_growth;
         self.restarted.extend(enqueued.restarted);
         if let Some(lite) = enqueued.lite {
             self.add(Dispatched::Readable(*lite));
@@ -103,14 +103,14 @@ impl News<'_> {
     }
 
     /// A record was dispatched that may change the tables or delete queues.
-    fn note_changes(&mut self, shared: &Shared, record: &RecordView<'_>, bytes: &Bytes, numbering: Numbering) {
+    fn collect_metadata_changes(&mut self, shared: &Shared, record: &RecordView<'_>, bytes: &Bytes, offset_source: OffsetSource) {
         // What is left of a damaged one may read as another change.
-        if dispatcher::is_change(shared, record) && !corruption::is_lost(record) {
-            self.changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
+        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
+            self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
-        for (topic, units) in dispatcher::forget_gone(shared, record, numbering) {
-            self.grown -= units.cast_signed();
-            self.gone.push(topic);
+        for (topic, units) in dispatcher::remove_deleted_queues(shared, record, offset_source) {
+            self.tail_growth -= units.cast_signed();
+            self.deleted_topics.push(topic);
         }
     }
 }
@@ -120,15 +120,15 @@ fn fits(start: PhysicalOffset, bytes: usize, end: PhysicalOffset) -> bool {
     i64::try_from(bytes).is_ok_and(|bytes| start + bytes <= end)
 }
 
-impl Follow {
-    pub(crate) fn new(dispatched: PhysicalOffset, newest_time: Millis) -> Follow {
-        Follow {
+impl Reput {
+    pub(crate) fn new(dispatched: PhysicalOffset, newest_time: Millis) -> Reput {
+        Reput {
             chunks: VecDeque::new(),
             chunk_bytes: 0,
             dispatched,
             newest_time,
             read_back: ReadBack::None,
-            deleted: HashMap::new(),
+            deleted_topics: HashMap::new(),
         }
     }
 
@@ -147,22 +147,22 @@ impl Follow {
     }
 
     /// The log ends here now.
-    pub(crate) fn cut_back(&mut self, end: PhysicalOffset) {
+    pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
         assert!(self.read_back != ReadBack::Running, "nobody reads a log that is cut back");
         self.read_back = ReadBack::None;
         self.chunks = VecDeque::new();
         self.chunk_bytes = 0;
         self.dispatched = self.dispatched.min(end);
-        self.deleted.values_mut().for_each(|written| *written = end.min(*written));
+        self.deleted_topics.values_mut().for_each(|written| *written = end.min(*written));
     }
 
     /// Topics whose records before a position have no queue.
-    pub(crate) fn deleted(&self) -> &HashMap<String, PhysicalOffset> {
-        &self.deleted
+    pub(crate) fn deleted_topics(&self) -> &HashMap<String, PhysicalOffset> {
+        &self.deleted_topics
     }
 
     /// Keeps what was appended; without room for it, it will be read from the log.
-    pub(crate) fn keep(&mut self, chunk: Chunk) {
+    pub(crate) fn buffer_chunk(&mut self, chunk: Chunk) {
         if self.chunk_bytes + chunk.bytes.len() <= CHUNK_BYTES_MAX {
             self.chunk_bytes += chunk.bytes.len();
             self.chunks.push_back(chunk);
@@ -170,9 +170,9 @@ impl Follow {
     }
 
     /// Records of the topic that are already written get no queue.
-    pub(crate) fn forget_topic(&mut self, topic: &str, written: PhysicalOffset) {
+    pub(crate) fn mark_topic_deleted(&mut self, topic: &str, written: PhysicalOffset) {
         if self.dispatched < written {
-            self.deleted.insert(topic.to_owned(), written);
+            self.deleted_topics.insert(topic.to_owned(), written);
         }
     }
 
@@ -181,136 +181,136 @@ impl Follow {
         &mut self,
         shared: &Shared,
         confirmed: PhysicalOffset,
-        mut room: usize,
-        numbers: Numbers,
-        news: &mut News<'_>,
-    ) -> Result<(), Stuck> {
+        mut records_left: usize,
+        origin: OffsetOrigin,
+        output: &mut ReputOutput<'_>,
+    ) -> Result<(), ReputError> {
         if self.dispatched < confirmed {
-            news.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.places.len()));
+            output.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.assignments.len()));
         }
-        while self.dispatched < confirmed && room > 0 && shared.index.has_room() {
-            if let Some((place, record)) = self.take_digested(confirmed) {
-                let dispatched = dispatcher::dispatch_digested(shared, &place, &record, numbers.of(place.position));
-                news.add(dispatched.map_err(Stuck::Gap)?);
-                self.pass(record.size.into(), record.store_time);
-                room -= 1;
+        while self.dispatched < confirmed && records_left > 0 && shared.index.has_capacity() {
+            if let Some((assignment, record)) = self.take_digested(confirmed) {
+                let dispatched = dispatcher::dispatch_digested(shared, &assignment, &record, origin.source_at(assignment.position));
+                output.add(dispatched.map_err(ReputError::Gap)?);
+                self.advance_past_record(record.size.into(), record.store_time);
+                records_left -= 1;
                 continue;
             }
             let Some(bytes) = self.bytes_at_dispatched() else { break };
             let position = self.dispatched;
-            match record::find(&bytes, position, BodyCrc::Trust) {
+            match record::parse_at(&bytes, position, BodyCrc::Trust) {
                 // Memory may hold what is not confirmed yet.
-                Found::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
-                Found::Record(record) => {
+                RecordParseResult::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
+                RecordParseResult::Record(record) => {
                     if !self.is_deleted(record.topic) {
                         let queue = self.known_queue(position);
-                        let dispatched = dispatcher::dispatch(shared, &record, numbers.of(position), queue);
-                        news.add(dispatched.map_err(Stuck::Gap)?);
+                        let dispatched = dispatcher::dispatch(shared, &record, origin.source_at(position), queue);
+                        output.add(dispatched.map_err(ReputError::Gap)?);
                     }
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
-                        shared.tombstones.add(&record, shared.log.first());
+                        shared.tombstones.add(&record, shared.log.start());
                     }
-                    news.note_changes(shared, &record, &bytes, numbers.of(position));
-                    self.pass(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
-                    room -= 1;
+                    output.collect_metadata_changes(shared, &record, &bytes, origin.source_at(position));
+                    self.advance_past_record(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
+                    records_left -= 1;
                 }
-                Found::Blank if shared.log.file_end(position) > confirmed => break,
-                Found::Blank => {
+                RecordParseResult::Blank if shared.log.file_end(position) > confirmed => break,
+                RecordParseResult::Blank => {
                     self.dispatched = shared.log.file_end(position);
                 }
-                Found::Incomplete { needed } if fits(position, needed, confirmed) => {
+                RecordParseResult::Incomplete { needed } if fits(position, needed, confirmed) => {
                     // Only a piece that was read back ends within a record.
-                    self.drop_first();
-                    self.want(needed);
+                    self.drop_first_chunk();
+                    self.request_read_back(needed);
                     break;
                 }
                 // A master confirms as far as it has sent, which may be within a record.
-                Found::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
-                Found::Incomplete { .. } => {
+                RecordParseResult::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
+                RecordParseResult::Incomplete { .. } => {
                     let reason = "the record goes beyond the end of the log".to_owned();
-                    return Err(Stuck::Damaged { position, reason });
+                    return Err(ReputError::Corrupt { position, reason });
                 }
-                Found::Invalid(reason) => return Err(Stuck::Damaged { position, reason: reason.to_string() }),
+                RecordParseResult::Invalid(reason) => return Err(ReputError::Corrupt { position, reason: reason.to_string() }),
             }
         }
         if self.dispatched >= confirmed && self.chunks.is_empty() {
             // Idle stores keep next to nothing.
-            self.chunks.shrink_to(CHUNKS_KEPT);
+            self.chunks.shrink_to(IDLE_CHUNK_CAPACITY);
         }
-        self.deleted.retain(|_, written| self.dispatched < *written);
+        self.deleted_topics.retain(|_, written| self.dispatched < *written);
         Ok(())
     }
 
     /// A record is dispatched. A chunk goes with its last one, so that the next write finds its memory free.
-    fn pass(&mut self, size: i64, store_time: Millis) {
+    fn advance_past_record(&mut self, size: i64, store_time: Millis) {
         if store_time.0 > 0 {
             self.newest_time = store_time;
         }
         self.dispatched = self.dispatched + size;
-        let is_over = |chunk: &Chunk| usize::try_from(self.dispatched - chunk.start) == Ok(chunk.bytes.len());
-        if self.chunks.front().is_some_and(is_over) {
-            self.drop_first();
+        let is_consumed = |chunk: &Chunk| usize::try_from(self.dispatched - chunk.start) == Ok(chunk.bytes.len());
+        if self.chunks.front().is_some_and(is_consumed) {
+            self.drop_first_chunk();
         }
     }
 
     /// What was noted of the next record, if it is confirmed and its queue is still the one that it was written for.
-    fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(Place, Digested)> {
-        let (at, Chunk { places, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
+    fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
+        let (at, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
         while digested.pop_front_if(|record| record.position < at).is_some() {}
         let record =
             digested.pop_front_if(|record| record.position == at && at + i64::from(record.size) <= confirmed)?;
-        while places.pop_front_if(|place| place.position < at).is_some() {}
-        let is_there = |place: &mut Place| place.position == at && self.deleted.is_empty() && !place.queue.is_deleted();
-        Some((places.pop_front_if(is_there)?, record))
+        while assignments.pop_front_if(|assignment| assignment.position < at).is_some() {}
+        let is_usable = |assignment: &mut QueueAssignment| assignment.position == at && self.deleted_topics.is_empty() && !assignment.queue.is_deleted();
+        Some((assignments.pop_front_if(is_usable)?, record))
     }
 
     fn is_deleted(&self, topic: &str) -> bool {
-        !self.deleted.is_empty() && self.deleted.get(topic).is_some_and(|written| self.dispatched < *written)
+        !self.deleted_topics.is_empty() && self.deleted_topics.get(topic).is_some_and(|written| self.dispatched < *written)
     }
 
     /// The bytes from `dispatched` on that are in memory.
     fn bytes_at_dispatched(&mut self) -> Option<Bytes> {
         loop {
             let Some(first) = self.chunks.front() else {
-                self.want(READ_BACK_BYTES);
+                self.request_read_back(READ_BACK_BYTES);
                 return None;
             };
             let skip = self.dispatched - first.start;
             if skip < 0 {
-                self.want(READ_BACK_BYTES);
+                self.request_read_back(READ_BACK_BYTES);
                 return None;
             }
             match usize::try_from(skip) {
                 Ok(skip) if skip < first.bytes.len() => return Some(first.bytes.slice(skip..)),
-                _ => self.drop_first(),
+                _ => self.drop_first_chunk(),
             }
         }
     }
 
     /// The queue of the record that starts there, if it was noted when the record was written.
     fn known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
-        let places = &mut self.chunks.front_mut()?.places;
-        while places.front()?.position < position {
-            places.pop_front();
+        let assignments = &mut self.chunks.front_mut()?.assignments;
+        while assignments.front()?.position < position {
+            assignments.pop_front();
         }
-        places.pop_front_if(|place| place.position == position).map(|place| place.queue)
+        assignments.pop_front_if(|assignment| assignment.position == position).map(|assignment| assignment.queue)
     }
 
-    fn drop_first(&mut self) {
+    fn drop_first_chunk(&mut self) {
         if let Some(chunk) = self.chunks.pop_front() {
             self.chunk_bytes -= chunk.bytes.len();
         }
     }
 
-    fn want(&mut self, len: usize) {
+    fn request_read_back(&mut self, len: usize) {
         if self.read_back == ReadBack::None {
-            self.read_back = ReadBack::Wanted(len.max(READ_BACK_BYTES));
+            self.read_back = ReadBack::Requested(len.max(READ_BACK_BYTES));
         }
     }
 
     /// The read to do now.
     pub(crate) fn start_read_back(&mut self) -> Option<(PhysicalOffset, usize)> {
-        let ReadBack::Wanted(len) = self.read_back else { return None };
+        let ReadBack::Requested(len) = self.read_back else { return None };
         self.read_back = ReadBack::Running;
         Some((self.dispatched, len))
     }

@@ -37,8 +37,8 @@ pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.bytes().fold(true, |all, byte| all & matches!(byte, b'%' | b'-' | b'0'..=b'Z' | b'_'..=b'|')) {
         return Ok(());
     }
-    let harmful = |c: char| c == '/' || c == '\\' || c.is_control();
-    if topic == "." || topic == ".." || topic.contains(harmful) {
+    let is_forbidden = |c: char| c == '/' || c == '\\' || c.is_control();
+    if topic == "." || topic == ".." || topic.contains(is_forbidden) {
         return Err(TopicError::Character(topic.to_owned()));
     }
     Ok(())
@@ -49,23 +49,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_twenty_digits_and_nothing_else() {
+    fn offset_names_are_exactly_twenty_digits() {
         assert_eq!(offset_name(1_073_741_824), "00000000001073741824");
         assert_eq!(parse_offset_name("00000000001073741824"), Some(1_073_741_824));
-        for wrong in ["", "1073741824", "0000000000107374182x", "00000000001073741824.tmp", "-0000000001073741824"] {
-            assert_eq!(parse_offset_name(wrong), None, "{wrong}");
+        for invalid in ["", "1073741824", "0000000000107374182x", "00000000001073741824.tmp", "-0000000001073741824"] {
+            assert_eq!(parse_offset_name(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn topics_that_would_leave_their_folder_are_refused() {
-        for fine in ["TopicTest", "%RETRY%group", "a.b", "..."] {
-            assert_eq!(check_topic(fine), Ok(()), "{fine}");
+    fn topics_that_would_escape_their_directory_are_rejected() {
+        for valid in ["TopicTest", "%RETRY%group", "a.b", "..."] {
+            assert_eq!(check_topic(valid), Ok(()), "{valid}");
         }
         assert_eq!(check_topic(""), Err(TopicError::Empty));
         assert_eq!(check_topic(&"x".repeat(256)), Err(TopicError::TooLong { size: 256, max: 255 }));
-        for wrong in ["..", ".", "a/b", "../etc", "a\\b", "a\0b", "a\nb"] {
-            assert_eq!(check_topic(wrong), Err(TopicError::Character(wrong.to_owned())), "{wrong}");
+        for invalid in ["..", ".", "a/b", "../etc", "a\\b", "a\0b", "a\nb"] {
+            assert_eq!(check_topic(invalid), Err(TopicError::Character(invalid.to_owned())), "{invalid}");
         }
     }
 }

@@ -31,14 +31,14 @@ pub(crate) struct OpenFiles {
 struct Table {
     files: HashMap<FileId, Slot>,
     /// Counts uses; the slot with the smallest number was used longest ago.
-    uses: u64,
+    use_count: u64,
     /// Counts calls of `close`.
-    closes: u64,
+    close_count: u64,
 }
 
 struct Slot {
     file: Arc<dyn File>,
-    used: u64,
+    last_used: u64,
 }
 
 impl OpenFiles {
@@ -61,10 +61,10 @@ impl OpenFiles {
     /// The file if it is open.
     pub(crate) fn cached(&self, id: FileId) -> Option<Arc<dyn File>> {
         let mut table = self.lock();
-        table.uses += 1;
-        let uses = table.uses;
+        table.use_count += 1;
+        let use_count = table.use_count;
         let slot = table.files.get_mut(&id)?;
-        slot.used = uses;
+        slot.last_used = use_count;
         Some(Arc::clone(&slot.file))
     }
 
@@ -73,17 +73,17 @@ impl OpenFiles {
         if let Some(file) = self.cached(id) {
             return Ok(file);
         }
-        let closes = self.lock().closes;
+        let close_count = self.lock().close_count;
         // Opened outside the lock; when two tasks open the same file, both handles are good and the later one stays.
         let file = self.disk.open(path, mode).map_err(Error::io("open", path))?;
         let mut table = self.lock();
-        if table.closes != closes {
+        if table.close_count != close_count {
             // It may have been deleted since: a file made anew under its name must not be taken for it.
             return Ok(file);
         }
-        table.uses += 1;
-        let used = table.uses;
-        table.files.insert(id, Slot { file: Arc::clone(&file), used });
+        table.use_count += 1;
+        let last_used = table.use_count;
+        table.files.insert(id, Slot { file: Arc::clone(&file), last_used });
         if table.files.len() > self.limit {
             table.close_oldest(self.limit);
         }
@@ -91,10 +91,10 @@ impl OpenFiles {
     }
 
     /// Closes files that will never be made again, or that were just deleted; who reads them keeps his handle.
-    pub(crate) fn close(&self, gone: impl Fn(FileId) -> bool) {
+    pub(crate) fn close(&self, should_close: impl Fn(FileId) -> bool) {
         let mut table = self.lock();
-        table.closes += 1;
-        table.files.retain(|id, _| !gone(*id));
+        table.close_count += 1;
+        table.files.retain(|id, _| !should_close(*id));
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -105,10 +105,10 @@ impl OpenFiles {
 impl Table {
     /// Closes an eighth at a time, so that the search for the oldest is paid once per many opens.
     fn close_oldest(&mut self, limit: usize) {
-        let mut ages: Vec<u64> = self.files.values().map(|slot| slot.used).collect();
+        let mut ages: Vec<u64> = self.files.values().map(|slot| slot.last_used).collect();
         let excess = ages.len() - limit + limit / 8;
         let (_, oldest_kept, _) = ages.select_nth_unstable(excess);
         let oldest_kept = *oldest_kept;
-        self.files.retain(|_, slot| slot.used >= oldest_kept);
+        self.files.retain(|_, slot| slot.last_used >= oldest_kept);
     }
 }

@@ -21,18 +21,18 @@ use crate::protocol::json;
 use crate::store::error::Error;
 
 /// The folder of the mark.
-const FOLDER: &str = "owner";
+const DIR_NAME: &str = "owner";
 /// The file in it.
-const FILE: &str = "broker.json";
+const FILE_NAME: &str = "broker.json";
 
 /// The folder of the mark in a store.
-pub(crate) fn folder(root: &Path) -> PathBuf {
-    root.join(FOLDER)
+pub(crate) fn marker_dir(root: &Path) -> PathBuf {
+    root.join(DIR_NAME)
 }
 
 /// Who opens a store, as far as that never changes: role and broker id may.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct StoreOwner {
     /// `brokerClusterName`.
     pub cluster: String,
     /// `brokerName`.
@@ -44,7 +44,7 @@ pub struct Owner {
 /// What stands in a folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mark {
+pub struct OwnerMarker {
     /// `brokerName`.
     pub broker: String,
     /// `brokerClusterName`.
@@ -60,55 +60,55 @@ pub struct Mark {
 
 /// Whether who opens a folder with this mark may have it.
 #[must_use]
-pub fn may_open(mark: Option<&Mark>, who: &Owner) -> bool {
-    let Some(mark) = mark else { return true };
-    let is_member = mark.member.is_none() || who.member.is_none() || mark.member == who.member;
-    mark.cluster == who.cluster && mark.broker == who.broker && is_member
+pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
+    let Some(marker) = marker else { return true };
+    let is_member = marker.member.is_none() || opener.member.is_none() || marker.member == opener.member;
+    marker.cluster == opener.cluster && marker.broker == opener.broker && is_member
 }
 
 /// The mark that belongs into a folder whose lock file is `lock`, and that `who` may open. A copy of a folder, made to begin a slave with, gets a
 /// name of its own.
-fn mark_of(found: Option<&Mark>, who: &Owner, lock: u64, fresh: u64) -> Mark {
-    let same = found.filter(|mark| mark.lock == lock);
-    Mark {
-        cluster: who.cluster.clone(),
-        broker: who.broker.clone(),
-        copy: same.map_or_else(|| format!("{fresh:016x}"), |mark| mark.copy.clone()),
+fn new_marker(found: Option<&OwnerMarker>, opener: &StoreOwner, lock: u64, new_copy_id: u64) -> OwnerMarker {
+    let same_copy = found.filter(|marker| marker.lock == lock);
+    OwnerMarker {
+        cluster: opener.cluster.clone(),
+        broker: opener.broker.clone(),
+        copy: same_copy.map_or_else(|| format!("{new_copy_id:016x}"), |marker| marker.copy.clone()),
         lock,
-        member: who.member.or(found.and_then(|mark| mark.member)),
+        member: opener.member.or(found.and_then(|marker| marker.member)),
     }
 }
 
 /// A folder of another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Foreign {
+pub struct ForeignStore {
     /// The folder.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The key that names it.
     pub key: &'static str,
     /// Whose it is.
-    pub mark: Mark,
+    pub marker: OwnerMarker,
     /// Who wanted to open it.
-    pub wanted: Owner,
+    pub opener: StoreOwner,
     /// All marks that say so.
-    pub marks: Vec<PathBuf>,
+    pub marker_paths: Vec<PathBuf>,
 }
 
-impl fmt::Display for Foreign {
+impl fmt::Display for ForeignStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Foreign { folder, key, mark, wanted, marks } = self;
-        let found = Owner { cluster: mark.cluster.clone(), broker: mark.broker.clone(), member: mark.member };
-        let folder = folder.display();
-        write!(f, "{folder} is the store of {found}, and {wanted} was to open it: correct {key}")?;
-        if (&found.cluster, &found.broker) == (&wanted.cluster, &wanted.broker) {
+        let ForeignStore { dir, key, marker, opener, marker_paths } = self;
+        let found = StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
+        let dir = dir.display();
+        write!(f, "{dir} is the store of {found}, and {opener} was to open it: correct {key}")?;
+        if (&found.cluster, &found.broker) == (&opener.cluster, &opener.broker) {
             return write!(f, "; a member with the promises of another could vote twice");
         }
-        let marks: Vec<String> = marks.iter().map(|mark| mark.display().to_string()).collect();
-        write!(f, ", or, if the broker has been given a new name, delete {} and start again", marks.join(" and "))
+        let marker_paths: Vec<String> = marker_paths.iter().map(|marker| marker.display().to_string()).collect();
+        write!(f, ", or, if the broker has been given a new name, delete {} and start again", marker_paths.join(" and "))
     }
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for StoreOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(member) = self.member {
             write!(f, "member {member} of ")?;
@@ -118,47 +118,47 @@ impl fmt::Display for Owner {
 }
 
 /// A folder that the store needs.
-struct Part {
+struct StoreDir {
     /// The key that names it.
     key: &'static str,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Where its mark is.
-    marked: PathBuf,
+    marker_root: PathBuf,
     /// Whether it gets a mark of its own; else it is only looked at.
-    own: bool,
+    has_own_marker: bool,
 }
 
 /// The root, and the folders that belong into it and lie elsewhere, on a disk of their own or behind a link. Those may be in the root of another
 /// store, whose mark is then the one above them.
-fn parts(disk: &dyn Disk, store: &StoreOptions) -> Vec<Part> {
+fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     const ROOT: &str = "storePathRootDir";
-    let part = |key, folder: &Path, marked: PathBuf, own| Part { key, folder: folder.to_owned(), marked, own };
-    let place = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
+    let store_dir = |key, dir: &Path, marker_root: PathBuf, has_own_marker| StoreDir { key, dir: dir.to_owned(), marker_root, has_own_marker };
+    let file_id = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
     let root = &store.root;
-    let mut parts = vec![part(ROOT, root, root.clone(), true)];
-    for (key, folder) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
-        let above = folder.join("..");
-        if !disk.exists(folder) || place(&above) == place(root) && place(folder).0 == place(root).0 {
+    let mut store_dirs = vec![store_dir(ROOT, root, root.clone(), true)];
+    for (key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
+        let parent = dir.join("..");
+        if !disk.exists(dir) || file_id(&parent) == file_id(root) && file_id(dir).0 == file_id(root).0 {
             continue;
         }
-        if *folder == store.commit_log {
-            parts.push(part(key, folder, folder.clone(), true));
+        if *dir == store.commit_log {
+            store_dirs.push(store_dir(key, dir, dir.clone(), true));
         }
-        parts.push(part(key, folder, above, false));
+        store_dirs.push(store_dir(key, dir, parent, false));
     }
-    parts
+    store_dirs
 }
 
 /// The mark in a folder. One that cannot be read says nothing, which is logged.
 #[must_use]
-pub fn mark_in(disk: &dyn Disk, folder: &Path) -> Option<Mark> {
-    let path = folder.join(FOLDER).join(FILE);
+pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
+    let path = dir.join(DIR_NAME).join(FILE_NAME);
     if !disk.exists(&path) {
         return None;
     }
     let read = disk.read(&path).map_err(|error| error.to_string());
     match read.and_then(|content| json::from_java(&content).map_err(|error| error.to_string())) {
-        Ok(mark) => Some(mark),
+        Ok(marker) => Some(marker),
         Err(error) => {
             tracing::warn!(path = %path.display(), error, "nobody knows whose folder this is: its mark cannot be read");
             None
@@ -169,18 +169,18 @@ pub fn mark_in(disk: &dyn Disk, folder: &Path) -> Option<Mark> {
 /// Whether `who` may open the store; changes nothing.
 ///
 /// # Errors
-/// [`Error::Foreign`].
-pub fn check(disk: &dyn Disk, store: &StoreOptions, who: &Owner) -> Result<(), Error> {
-    let foreign = |part: Part| {
-        let mark = mark_in(disk, &part.marked).filter(|mark| !may_open(Some(mark), who))?;
-        Some((part, mark))
+/// [`Error::ForeignStore`].
+pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
+    let foreign = |store_dir: StoreDir| {
+        let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
+        Some((store_dir, marker))
     };
-    let found: Vec<(Part, Mark)> = parts(disk, store).into_iter().filter_map(foreign).collect();
-    let marks = found.iter().map(|(part, _)| part.marked.join(FOLDER)).collect();
+    let found: Vec<(StoreDir, OwnerMarker)> = store_dirs(disk, store).into_iter().filter_map(foreign).collect();
+    let marker_paths = found.iter().map(|(store_dir, _)| store_dir.marker_root.join(DIR_NAME)).collect();
     match found.into_iter().next() {
         None => Ok(()),
-        Some((Part { key, folder, .. }, mark)) => {
-            Err(Error::Foreign(Box::new(Foreign { folder, key, mark, wanted: who.clone(), marks })))
+        Some((StoreDir { key, dir, .. }, marker)) => {
+            Err(Error::ForeignStore(Box::new(ForeignStore { dir, key, marker, opener: opener.clone(), marker_paths })))
         }
     }
 }
@@ -188,23 +188,23 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, who: &Owner) -> Result<(), E
 /// Opens the store for `who`, and marks what has no mark or is a copy. The store is locked. `fresh` names a new copy.
 ///
 /// # Errors
-/// [`Error::Foreign`], or a mark cannot be written.
-pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, who: &Owner, fresh: u64) -> Result<(), Error> {
-    check(disk, store, who)?;
+/// [`Error::ForeignStore`], or a mark cannot be written.
+pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
+    check(disk, store, opener)?;
     let path = store.lock();
     let lock = disk.inode(&path).map_err(Error::io("look at", &path))?;
-    for Part { marked, .. } in parts(disk, store).into_iter().filter(|part| part.own) {
-        let found = mark_in(disk, &marked);
-        let mark = mark_of(found.as_ref(), who, lock, fresh);
-        if found.as_ref() == Some(&mark) {
+    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker) {
+        let found = read_marker(disk, &marker_root);
+        let marker = new_marker(found.as_ref(), opener, lock, new_copy_id);
+        if found.as_ref() == Some(&marker) {
             continue;
         }
-        let folder = marked.join(FOLDER);
-        let path = folder.join(FILE);
-        disk.create_dir(&folder).map_err(Error::io("create", &folder))?;
-        disk.replace(&path, &json::to_java(&mark), None).map_err(Error::io("write", &path))?;
-        disk.sync_dir(&marked).map_err(Error::io("sync", &marked))?;
-        tracing::info!(folder = %marked.display(), owner = %who, copy = mark.copy, "marked as this broker's");
+        let marker_dir = marker_root.join(DIR_NAME);
+        let path = marker_dir.join(FILE_NAME);
+        disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
+        disk.replace(&path, &json::to_java(&marker), None).map_err(Error::io("write", &path))?;
+        disk.sync_dir(&marker_root).map_err(Error::io("sync", &marker_root))?;
+        tracing::info!(folder = %marker_root.display(), owner = %opener, copy = marker.copy, "marked as this broker's");
     }
     Ok(())
 }
@@ -213,18 +213,18 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, who: &Owner, fresh: u
 mod tests {
     use super::*;
 
-    fn owner(cluster: &str, broker: &str, member: Option<u32>) -> Owner {
-        Owner { cluster: cluster.to_owned(), broker: broker.to_owned(), member }
+    fn owner(cluster: &str, broker: &str, member: Option<u32>) -> StoreOwner {
+        StoreOwner { cluster: cluster.to_owned(), broker: broker.to_owned(), member }
     }
 
     /// Opens a folder for each in turn, with this inode of its lock file; who is refused, and the names of the copy.
-    fn check(who: &[(Owner, u64)], refused: &[usize], copies: &[&str]) {
-        let (mut mark, mut found) = (None, (Vec::new(), Vec::new()));
-        for (number, (who, lock)) in who.iter().enumerate() {
-            if may_open(mark.as_ref(), who) {
-                let made = mark_of(mark.as_ref(), who, *lock, number as u64);
-                found.1.push(made.copy.trim_start_matches('0').to_owned());
-                mark = Some(made);
+    fn check(opener: &[(StoreOwner, u64)], refused: &[usize], copies: &[&str]) {
+        let (mut marker, mut found) = (None, (Vec::new(), Vec::new()));
+        for (number, (opener, lock)) in opener.iter().enumerate() {
+            if may_open(marker.as_ref(), opener) {
+                let updated = new_marker(marker.as_ref(), opener, *lock, number as u64);
+                found.1.push(updated.copy.trim_start_matches('0').to_owned());
+                marker = Some(updated);
             } else {
                 found.0.push(number);
             }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_its_broker_s_for_ever() {
+    fn a_store_cannot_be_opened_by_another_broker() {
         let a = || owner("c", "a", None);
         check(
             &[(a(), 7), (a(), 7), (owner("c", "b", None), 7), (owner("d", "a", None), 7), (a(), 7)],
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_may_have_been_a_master_and_be_one_again_but_no_other_member() {
+    fn a_store_may_switch_between_master_and_member_but_not_between_members() {
         let member = |number| owner("c", "a", Some(number));
         let a = || owner("c", "a", None);
         check(
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_folder_has_a_name_of_its_own() {
+    fn a_copied_directory_gets_a_new_copy_id() {
         let a = || owner("c", "a", None);
         check(&[(a(), 7), (a(), 8), (a(), 8)], &[], &["", "1", "1"]);
     }

@@ -34,16 +34,16 @@ impl Header {
     }
 
     pub(in crate::store) fn from_bytes(bytes: &[u8; Header::BYTES]) -> Header {
-        let long = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
-        let int = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
+        let read_i64 = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
+        let read_i32 = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
         Header {
-            begin_time: long(0),
-            end_time: long(8),
-            begin_physical: long(16),
-            end_physical: long(24),
-            used_slots: int(32),
+            begin_time: read_i64(0),
+            end_time: read_i64(8),
+            begin_physical: read_i64(16),
+            end_physical: read_i64(24),
+            used_slots: read_i32(32),
             // Java starts at 1 whatever the file says.
-            count: int(36).max(1),
+            count: read_i32(36).max(1),
         }
     }
 
@@ -62,7 +62,7 @@ pub(in crate::store) struct Item {
     /// Since the header's `begin_time`.
     pub(in crate::store) seconds: i32,
     /// The older item of the same slot; 0 ends the chain.
-    pub(in crate::store) older: i32,
+    pub(in crate::store) previous: i32,
 }
 
 impl Item {
@@ -73,14 +73,14 @@ impl Item {
         bytes[..4].copy_from_slice(&self.hash.to_be_bytes());
         bytes[4..12].copy_from_slice(&self.physical.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.seconds.to_be_bytes());
-        bytes[16..].copy_from_slice(&self.older.to_be_bytes());
+        bytes[16..].copy_from_slice(&self.previous.to_be_bytes());
         bytes
     }
 
     pub(in crate::store) fn from_bytes(bytes: &[u8; Item::BYTES]) -> Item {
-        let int = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
+        let read_i32 = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
         let physical = bytes[4..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
-        Item { hash: int(0), physical, seconds: int(12), older: int(16) }
+        Item { hash: read_i32(0), physical, seconds: read_i32(12), previous: read_i32(16) }
     }
 }
 

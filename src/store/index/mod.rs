@@ -22,7 +22,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 use file::{HEADER_BYTES, SLOT_BYTES};
 
 pub(super) use file::{Header, Item, slot_of};
-pub(super) use write::Written;
+pub(super) use write::IndexWriteResult;
 
 /// Keys that may wait in memory: 24 bytes each. Half as many are written at once. Those of one topic often lie side by side; those
 /// of thousands of topics are in all of the 4,900 pages of slots, whether there are 10,000 keys or 200,000.
@@ -60,20 +60,20 @@ struct State {
     /// Keys that are in no file yet.
     pending: Vec<Key>,
     /// Position of the newest record whose keys are in: keys at or before it are not added again.
-    newest: i64,
+    newest_physical: i64,
 }
 
 /// Positions that a query found, and how far the index is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Positions {
-    pub(super) found: Vec<PhysicalOffset>,
+pub(super) struct IndexLookup {
+    pub(super) positions: Vec<PhysicalOffset>,
     pub(super) last_update: Millis,
     pub(super) last_physical: PhysicalOffset,
 }
 
 impl Index {
     pub(super) fn new(files: Arc<OpenFiles>, dir: PathBuf, options: KeyIndex) -> Index {
-        let state = State { newest: -1, ..State::default() };
+        let state = State { newest_physical: -1, ..State::default() };
         Index { files, dir, options, state: Mutex::new(state) }
     }
 
@@ -100,13 +100,13 @@ impl Index {
         self.items_start() + u64::from(self.options.entries) * Item::BYTES as u64
     }
 
-    pub(super) fn item_at(&self, number: i32) -> u64 {
-        self.items_start() + u64::from(number.unsigned_abs()) * Item::BYTES as u64
+    pub(super) fn item_offset(&self, item_index: i32) -> u64 {
+        self.items_start() + u64::from(item_index.unsigned_abs()) * Item::BYTES as u64
     }
 
-    fn read_item(&self, file: &dyn File, number: i32) -> io::Result<Item> {
+    fn read_item(&self, file: &dyn File, item_index: i32) -> io::Result<Item> {
         let mut bytes = [0; Item::BYTES];
-        file.read_exact_at(self.item_at(number), &mut bytes)?;
+        file.read_exact_at(self.item_offset(item_index), &mut bytes)?;
         Ok(Item::from_bytes(&bytes))
     }
 
@@ -132,7 +132,7 @@ impl Index {
     /// Starts from these files, none of them empty, with no key in memory.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
         let newest = files.last().map_or(-1, |file| file.header.end_physical);
-        *self.lock() = State { files, pending: Vec::new(), newest };
+        *self.lock() = State { files, pending: Vec::new(), newest_physical: newest };
     }
 
     /// The files with their headers, by age.
@@ -141,11 +141,11 @@ impl Index {
     }
 
     /// Goes on with these files, and with those gathered keys that point below `end`.
-    pub(super) fn cut_back(&self, files: Vec<IndexFile>, end: PhysicalOffset) {
+    pub(super) fn truncate(&self, files: Vec<IndexFile>, end: PhysicalOffset) {
         let mut state = self.lock();
         state.pending.retain(|key| key.physical < end);
         let in_files = files.last().map_or(-1, |file| file.header.end_physical);
-        state.newest = state.pending.last().map_or(in_files, |key| key.physical.0);
+        state.newest_physical = state.pending.last().map_or(in_files, |key| key.physical.0);
         state.files = files;
     }
 
@@ -156,23 +156,23 @@ impl Index {
     /// Adds the keys of one record; those of a record that is in already are left out.
     pub(super) fn push(&self, keys: impl Iterator<Item = Key>) {
         let mut state = self.lock();
-        let newest = state.newest;
+        let newest = state.newest_physical;
         let before = state.pending.len();
         state.pending.extend(keys.filter(|key| key.physical.0 > newest));
         if state.pending.len() > before
             && let Some(last) = state.pending.last()
         {
-            state.newest = last.physical.0;
+            state.newest_physical = last.physical.0;
         }
     }
 
-    pub(super) fn pending(&self) -> usize {
+    pub(super) fn pending_count(&self) -> usize {
         self.lock().pending.len()
     }
 
     /// Whether memory has room for the keys of one more record.
-    pub(super) fn has_room(&self) -> bool {
-        !self.options.enabled || self.pending() < PENDING_KEYS_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        !self.options.enabled || self.pending_count() < PENDING_KEYS_MAX
     }
 
     /// Store time of the newest key that is in a file.
@@ -186,7 +186,7 @@ impl Index {
     }
 
     /// The write is done: its keys leave memory.
-    pub(super) fn complete(&self, written: Written) {
+    pub(super) fn complete_write(&self, written: IndexWriteResult) {
         let mut state = self.lock();
         state.pending.drain(..written.keys);
         if state.pending.is_empty() {
@@ -201,11 +201,11 @@ impl Index {
     }
 
     /// Deletes files that only point below `first`; the newest stays.
-    pub(super) fn delete_before(&self, disk: &dyn Disk, first: PhysicalOffset) -> Result<(), Error> {
+    pub(super) fn delete_before(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let expired: Vec<u64> = {
             let mut state = self.lock();
             let older = state.files.len().saturating_sub(1);
-            let count = state.files[..older].iter().take_while(|file| file.header.end_physical < first.0).count();
+            let count = state.files[..older].iter().take_while(|file| file.header.end_physical < log_start.0).count();
             state.files.drain(..count).map(|file| file.name).collect()
         };
         for name in expired {
@@ -216,30 +216,30 @@ impl Index {
     }
 
     /// Positions of records with this key hash, newest first, at most `max` (Java: `IndexService.queryOffset`).
-    pub(super) fn query(&self, hash: i32, max: usize, begin: Millis, end: Millis) -> Result<Positions, Error> {
-        let (files, mut positions) = {
+    pub(super) fn query(&self, hash: i32, max: usize, begin: Millis, end: Millis) -> Result<IndexLookup, Error> {
+        let (files, mut lookup) = {
             let state = self.lock();
             (state.files.clone(), state.query_pending(hash, max, begin, end))
         };
         for file in files.iter().rev() {
-            if positions.found.len() >= max {
+            if lookup.positions.len() >= max {
                 break;
             }
             if file.header.overlaps(begin.0, end.0) {
-                let open = self.open(file.name, false)?;
+                let handle = self.open(file.name, false)?;
                 let path = self.path_of(file.name);
-                let walk = self.walk(open.as_ref(), &file.header, hash, (begin.0, end.0), max, &mut positions.found);
+                let walk = self.search_slot_chain(handle.as_ref(), &file.header, hash, (begin.0, end.0), max, &mut lookup.positions);
                 walk.map_err(Error::io("read", &path))?;
             }
             if file.header.begin_time < begin.0 {
                 break;
             }
         }
-        Ok(positions)
+        Ok(lookup)
     }
 
     /// Follows one slot's chain, newest item first (Java: `IndexFile.selectPhyOffset`).
-    fn walk(
+    fn search_slot_chain(
         &self,
         file: &dyn File,
         header: &Header,
@@ -248,12 +248,12 @@ impl Index {
         max: usize,
         found: &mut Vec<PhysicalOffset>,
     ) -> io::Result<()> {
-        let mut cell = [0; SLOT_BYTES as usize];
+        let mut slot_bytes = [0; SLOT_BYTES as usize];
         let slot = slot_of(hash, self.slots());
-        file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut cell)?;
-        let mut number = i32::from_be_bytes(cell);
-        while number > 0 && number < self.items_max() && found.len() < max {
-            let item = self.read_item(file, number)?;
+        file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut slot_bytes)?;
+        let mut item_index = i32::from_be_bytes(slot_bytes);
+        while item_index > 0 && item_index < self.items_max() && found.len() < max {
+            let item = self.read_item(file, item_index)?;
             let time = header.begin_time + i64::from(item.seconds) * 1000;
             let position = PhysicalOffset(item.physical);
             if item.seconds < 0 {
@@ -264,10 +264,10 @@ impl Index {
                 found.push(position);
             }
             // Items point to older ones; anything else would be a circle.
-            if item.older >= number || time < begin {
+            if item.previous >= item_index || time < begin {
                 break;
             }
-            number = item.older;
+            item_index = item.previous;
         }
         Ok(())
     }
@@ -278,7 +278,7 @@ impl Index {
 }
 
 impl State {
-    fn query_pending(&self, hash: i32, max: usize, begin: Millis, end: Millis) -> Positions {
+    fn query_pending(&self, hash: i32, max: usize, begin: Millis, end: Millis) -> IndexLookup {
         let matches = |key: &&Key| key.hash == hash && key.store_time >= begin && key.store_time <= end;
         let mut found: Vec<_> = self.pending.iter().rev().filter(matches).map(|key| key.physical).collect();
         found.dedup();
@@ -286,7 +286,7 @@ impl State {
         let file = self.files.last().map(|file| (file.header.end_time, file.header.end_physical));
         let newest = self.pending.last().map(|key| (key.store_time.0, key.physical.0)).or(file);
         let (last_update, last_physical) = newest.unwrap_or_default();
-        Positions { found, last_update: Millis(last_update), last_physical: PhysicalOffset(last_physical) }
+        IndexLookup { positions: found, last_update: Millis(last_update), last_physical: PhysicalOffset(last_physical) }
     }
 }
 

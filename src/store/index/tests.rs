@@ -19,33 +19,33 @@ fn keys_are_found_after_writes_of_all_sizes() {
     let dir = tempfile::tempdir().unwrap();
     let index = index(&dir, 15_000);
     let mut expected: HashMap<i32, Vec<PhysicalOffset>> = HashMap::new();
-    let mut number = 0;
+    let mut sequence = 0;
     // Less than a key for each page of slots, more than one, more than is copied at once, more than a file holds.
     for count in [1, 7, 300, 10_000, 0, 20_000, 3] {
         for _ in 0..count {
-            number += 1;
+            sequence += 1;
             // 1,500 slots all over the file, for three hashes each.
-            let hash = number * 7_919 % 1_500 * 13 + SLOTS.cast_signed() * (number / 1_500 % 3);
-            let physical = PhysicalOffset(i64::from(number) * 100);
+            let hash = sequence * 7_919 % 1_500 * 13 + SLOTS.cast_signed() * (sequence / 1_500 % 3);
+            let physical = PhysicalOffset(i64::from(sequence) * 100);
             index.push(std::iter::once(Key { hash, physical, store_time: Millis(physical.0) }));
             expected.entry(hash).or_default().insert(0, physical);
         }
         let written = index.write(&SystemDisk, 20_260_101_000_000_000).unwrap();
         assert_eq!(written.keys, count);
-        index.complete(written);
-        assert_eq!(index.pending(), 0);
+        index.complete_write(written);
+        assert_eq!(index.pending_count(), 0);
     }
     assert_eq!(index.files().len(), 3);
     for (hash, positions) in expected {
-        let found = index.query(hash, usize::MAX, Millis(0), Millis(i64::MAX)).unwrap().found;
+        let found = index.query(hash, usize::MAX, Millis(0), Millis(i64::MAX)).unwrap().positions;
         assert_eq!(found, positions, "hash {hash}");
     }
 }
 
 /// A file that takes so many writes and then no more.
-struct Filling(Arc<dyn File>, AtomicUsize);
+struct FailingFile(Arc<dyn File>, AtomicUsize);
 
-impl File for Filling {
+impl File for FailingFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.0.read_exact_at(offset, buffer)
     }
@@ -70,7 +70,7 @@ impl File for Filling {
 
 /// Wherever a write ends for want of space, the next one forgets no older key of the slots that were changed.
 #[test]
-fn keys_are_found_after_writes_that_failed_half_way() {
+fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();
     let index = index(&dir, 15_000);
     let hashes = [3, 5_000, 19_000];
@@ -81,18 +81,18 @@ fn keys_are_found_after_writes_that_failed_half_way() {
         expected.insert(0, physical);
         index.push(hashes.map(|hash| Key { hash, physical, store_time: Millis(physical.0) }).into_iter());
         if let Some(IndexFile { name, mut header }) = index.files().last().copied() {
-            let file = Filling(index.open(name, false).unwrap(), AtomicUsize::new(writes - 1));
-            if index.write_keys(&file, &mut header, 0..index.pending()).is_ok() {
+            let file = FailingFile(index.open(name, false).unwrap(), AtomicUsize::new(writes - 1));
+            if index.write_keys(&file, &mut header, 0..index.pending_count()).is_ok() {
                 break;
             }
             failed += 1;
         }
-        index.complete(index.write(&SystemDisk, 20_260_101_000_000_000).unwrap());
+        index.complete_write(index.write(&SystemDisk, 20_260_101_000_000_000).unwrap());
     }
     // The items, the page of each slot, the header.
     assert_eq!(failed, 5);
     for hash in hashes {
-        let found = index.query(hash, usize::MAX, Millis(0), Millis(i64::MAX)).unwrap().found;
+        let found = index.query(hash, usize::MAX, Millis(0), Millis(i64::MAX)).unwrap().positions;
         assert_eq!(found, expected, "hash {hash}");
     }
 }

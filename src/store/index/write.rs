@@ -21,18 +21,18 @@ const PAGE_SLOTS: u32 = 1 << 10;
 /// ... or in blocks of 64 KiB when nearly every page gets a key.
 const BLOCK_SLOTS: u32 = 1 << 14;
 /// Keys that are copied, and items that are written, at once.
-const KEYS_TOGETHER: usize = 4096;
+const KEYS_PER_CHUNK: usize = 4096;
 
 /// What a write did.
-pub(in crate::store) struct Written {
+pub(in crate::store) struct IndexWriteResult {
     /// Keys of the front of the gathered ones that are in files now.
     pub(super) keys: usize,
     pub(super) files: Vec<IndexFile>,
     /// Names of the files that were touched.
-    pub(in crate::store) touched: Vec<u64>,
+    pub(in crate::store) written_files: Vec<u64>,
 }
 
-impl Written {
+impl IndexWriteResult {
     /// Store time of the newest key in the files.
     pub(in crate::store) fn newest_time(&self) -> i64 {
         self.files.last().map_or(0, |file| file.header.end_time)
@@ -41,7 +41,7 @@ impl Written {
 
 /// A key of a batch, by its number in the batch. In this order the keys of a slot lie together, by age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Placed {
+struct SlottedKey {
     slot: u32,
     key: u32,
 }
@@ -52,28 +52,28 @@ struct Batch<'f> {
     file: &'f dyn File,
     /// The number of the first key's item; the others follow.
     first_item: i32,
-    placed: Vec<Placed>,
+    slotted: Vec<SlottedKey>,
     /// Slots of a block.
-    block: u32,
+    block_slots: u32,
 }
 
 impl Index {
     /// Writes the gathered keys. `name` is the name for a new file, should one be needed.
-    pub(in crate::store) fn write(&self, disk: &dyn Disk, name: u64) -> Result<Written, Error> {
-        let (gathered, mut files) = (self.pending(), self.files());
-        let mut written = Written { keys: 0, files: Vec::new(), touched: Vec::new() };
-        while written.keys < gathered {
+    pub(in crate::store) fn write(&self, disk: &dyn Disk, name: u64) -> Result<IndexWriteResult, Error> {
+        let (pending, mut files) = (self.pending_count(), self.files());
+        let mut written = IndexWriteResult { keys: 0, files: Vec::new(), written_files: Vec::new() };
+        while written.keys < pending {
             if files.last().is_none_or(|file| self.is_full(&file.header)) {
                 files.push(self.next_file(disk, files.last(), name)?);
             }
             let Some(file) = files.last_mut() else { break };
-            let room = usize::try_from(self.items_max() - file.header.count).unwrap_or(0);
-            let now = written.keys..gathered.min(written.keys + room);
-            let open = self.open(file.name, false)?;
-            written.keys = now.end;
+            let free_items = usize::try_from(self.items_max() - file.header.count).unwrap_or(0);
+            let key_range = written.keys..pending.min(written.keys + free_items);
+            let handle = self.open(file.name, false)?;
+            written.keys = key_range.end;
             let path = self.path_of(file.name);
-            self.write_keys(open.as_ref(), &mut file.header, now).map_err(Error::io("write", &path))?;
-            written.touched.push(file.name);
+            self.write_keys(handle.as_ref(), &mut file.header, key_range).map_err(Error::io("write", &path))?;
+            written.written_files.push(file.name);
         }
         written.files = files;
         Ok(written)
@@ -98,12 +98,12 @@ impl Index {
 
     /// Items first, then slots, then the header: whoever reads meanwhile follows a chain whose items are there.
     pub(super) fn write_keys(&self, file: &dyn File, header: &mut Header, keys: Range<usize>) -> io::Result<()> {
-        let batch = Batch::new(self, file, header.count, self.placed(keys.clone()));
-        let older = batch.older_items()?;
-        let mut older = older.iter();
-        for keys in self.gathered(keys) {
-            let at = self.item_at(header.count);
-            let items: Vec<u8> = zip(&keys, &mut older).flat_map(|(key, older)| add(header, key, *older)).collect();
+        let batch = Batch::new(self, file, header.count, self.sort_by_slot(keys.clone()));
+        let previous = batch.previous_items()?;
+        let mut previous = previous.iter();
+        for keys in self.pending_chunks(keys) {
+            let at = self.item_offset(header.count);
+            let items: Vec<u8> = zip(&keys, &mut previous).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
             file.write_all_at(at, &items)?;
         }
         batch.write_slots()?;
@@ -111,99 +111,99 @@ impl Index {
     }
 
     /// The gathered keys of this range, some at a time. Nothing but the end of a write takes keys from the front.
-    fn gathered(&self, keys: Range<usize>) -> impl Iterator<Item = Vec<Key>> {
+    fn pending_chunks(&self, keys: Range<usize>) -> impl Iterator<Item = Vec<Key>> {
         let end = keys.end;
-        keys.step_by(KEYS_TOGETHER)
-            .map(move |start| self.lock().pending[start..end.min(start + KEYS_TOGETHER)].to_vec())
+        keys.step_by(KEYS_PER_CHUNK)
+            .map(move |start| self.lock().pending[start..end.min(start + KEYS_PER_CHUNK)].to_vec())
     }
 
-    fn placed(&self, keys: Range<usize>) -> Vec<Placed> {
-        let mut placed = Vec::with_capacity(keys.len());
-        for keys in self.gathered(keys) {
+    fn sort_by_slot(&self, keys: Range<usize>) -> Vec<SlottedKey> {
+        let mut slotted = Vec::with_capacity(keys.len());
+        for keys in self.pending_chunks(keys) {
             let slots = keys.iter().map(|key| slot_of(key.hash, self.options.hash_slots));
-            placed.extend(zip(placed.len() as u32.., slots).map(|(key, slot)| Placed { slot, key }));
+            slotted.extend(zip(slotted.len() as u32.., slots).map(|(key, slot)| SlottedKey { slot, key }));
         }
-        placed.sort_unstable();
-        placed
+        slotted.sort_unstable();
+        slotted
     }
 }
 
 /// Counts a key in the header; its item.
-fn add(header: &mut Header, key: &Key, older: i32) -> [u8; Item::BYTES] {
+fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] {
     if header.count <= 1 {
         header.begin_physical = key.physical.0;
         header.begin_time = key.store_time.0;
     }
     header.end_physical = key.physical.0;
     header.end_time = key.store_time.0;
-    header.used_slots += i32::from(older == 0);
+    header.used_slots += i32::from(previous == 0);
     header.count += 1;
     let seconds = ((key.store_time.0 - header.begin_time) / 1000).clamp(0, i64::from(i32::MAX));
     let seconds = i32::try_from(seconds).unwrap_or(i32::MAX);
-    Item { hash: key.hash, physical: key.physical.0, seconds, older }.to_bytes()
+    Item { hash: key.hash, physical: key.physical.0, seconds, previous }.to_bytes()
 }
 
 impl<'f> Batch<'f> {
-    fn new(index: &'f Index, file: &'f dyn File, first_item: i32, placed: Vec<Placed>) -> Batch<'f> {
-        let in_all_pages = placed.len() >= (index.slots() / PAGE_SLOTS) as usize;
-        let block = if in_all_pages { BLOCK_SLOTS } else { PAGE_SLOTS };
-        Batch { index, file, first_item, placed, block }
+    fn new(index: &'f Index, file: &'f dyn File, first_item: i32, slotted: Vec<SlottedKey>) -> Batch<'f> {
+        let in_all_pages = slotted.len() >= (index.slots() / PAGE_SLOTS) as usize;
+        let block_slots = if in_all_pages { BLOCK_SLOTS } else { PAGE_SLOTS };
+        Batch { index, file, first_item, slotted, block_slots }
     }
 
-    fn item_of(&self, placed: &Placed) -> i32 {
-        self.first_item + placed.key.cast_signed()
+    fn item_of(&self, slotted: &SlottedKey) -> i32 {
+        self.first_item + slotted.key.cast_signed()
     }
 
     /// What the item of each key points to: the newest one of its slot before it, 0 for none.
-    fn older_items(&self) -> io::Result<Vec<i32>> {
-        let mut older = vec![0; self.placed.len()];
-        self.visit(false, |placed, slots| {
-            for same in placed.chunk_by(|a, b| a.slot == b.slot) {
-                let mut newest = self.before_batch(i32::from_be_bytes(slots[(same[0].slot % self.block) as usize]))?;
-                for placed in same {
-                    older[placed.key as usize] = newest;
-                    newest = self.item_of(placed);
+    fn previous_items(&self) -> io::Result<Vec<i32>> {
+        let mut previous = vec![0; self.slotted.len()];
+        self.for_each_slot_block(false, |slotted, slots| {
+            for same_slot in slotted.chunk_by(|a, b| a.slot == b.slot) {
+                let mut newest = self.newest_item_before_batch(i32::from_be_bytes(slots[(same_slot[0].slot % self.block_slots) as usize]))?;
+                for slotted in same_slot {
+                    previous[slotted.key as usize] = newest;
+                    newest = self.item_of(slotted);
                 }
             }
             Ok(())
         })?;
-        Ok(older)
+        Ok(previous)
     }
 
     /// The newest item of a slot that is older than the batch. A write that failed half way leaves slots that point to items of its own, which
     /// this one writes again: those know what was there before.
-    fn before_batch(&self, mut stored: i32) -> io::Result<i32> {
+    fn newest_item_before_batch(&self, mut stored: i32) -> io::Result<i32> {
         while (self.first_item..self.index.items_max()).contains(&stored) {
-            let older = self.index.read_item(self.file, stored)?.older;
-            stored = if older < stored { older } else { 0 };
+            let previous = self.index.read_item(self.file, stored)?.previous;
+            stored = if previous < stored { previous } else { 0 };
         }
         Ok(if (1..self.first_item).contains(&stored) { stored } else { 0 })
     }
 
     /// Each slot points to the newest of its items.
     fn write_slots(&self) -> io::Result<()> {
-        self.visit(true, |placed, slots| {
-            for placed in placed {
-                slots[(placed.slot % self.block) as usize] = self.item_of(placed).to_be_bytes();
+        self.for_each_slot_block(true, |slotted, slots| {
+            for slotted in slotted {
+                slots[(slotted.slot % self.block_slots) as usize] = self.item_of(slotted).to_be_bytes();
             }
             Ok(())
         })
     }
 
     /// Shows each block of slots that gets keys, with its keys.
-    fn visit(
+    fn for_each_slot_block(
         &self,
-        writes: bool,
-        mut see: impl FnMut(&[Placed], &mut [[u8; SLOT_BYTES as usize]]) -> io::Result<()>,
+        write_back: bool,
+        mut visit: impl FnMut(&[SlottedKey], &mut [[u8; SLOT_BYTES as usize]]) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut buffer = Vec::new();
-        for placed in self.placed.chunk_by(|a, b| a.slot / self.block == b.slot / self.block) {
-            let first = placed[0].slot / self.block * self.block;
+        for slotted in self.slotted.chunk_by(|a, b| a.slot / self.block_slots == b.slot / self.block_slots) {
+            let first = slotted[0].slot / self.block_slots * self.block_slots;
             let at = HEADER_BYTES + u64::from(first) * SLOT_BYTES;
-            buffer.resize(self.block.min(self.index.slots() - first) as usize * SLOT_BYTES as usize, 0);
+            buffer.resize(self.block_slots.min(self.index.slots() - first) as usize * SLOT_BYTES as usize, 0);
             self.file.read_exact_at(at, &mut buffer)?;
-            see(placed, buffer.as_chunks_mut().0)?;
-            if writes {
+            visit(slotted, buffer.as_chunks_mut().0)?;
+            if write_back {
                 self.file.write_all_at(at, &buffer)?;
             }
         }

@@ -25,37 +25,37 @@ pub(super) const BLOCK_BYTES: i64 = 64 << 10;
 const BLOCKS_MAX: usize = 256;
 
 /// Bytes of the blocks of all stores of the process at most.
-const ALL_BYTES_MAX: usize = 64 << 20;
+const PROCESS_BYTES_MAX: usize = 64 << 20;
 
 /// Reading a block takes about as long as reading so many records one by one.
-const RECORDS_WORTH_IT: usize = 4;
+const BLOCK_READ_THRESHOLD: usize = 4;
 
 /// Bytes of the blocks of all stores.
-static ALL_BYTES: AtomicUsize = AtomicUsize::new(0);
+static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The blocks of one store.
 #[derive(Default)]
-pub(crate) struct Blocks {
+pub(crate) struct BlockCache {
     table: Mutex<Table>,
 }
 
 #[derive(Default)]
 struct Table {
     /// Each block has one place, where its neighbours are not; empty while nobody reads.
-    places: Vec<Place>,
+    slots: Vec<CacheSlot>,
     /// The newest block that had to go and nobody read any more: its memory is good for the next one.
     spare: Option<Block>,
-    /// Somebody has looked for a block since the last [`Blocks::rest`].
+    /// Somebody has looked for a block since the last [`BlockCache::clear_if_idle`].
     is_used: bool,
 }
 
 #[derive(Clone, Default)]
-struct Place {
+struct CacheSlot {
     start: PhysicalOffset,
     /// How often the log had been cut back when it was looked at.
-    cuts: u64,
+    truncations: u64,
     /// Records that were wanted of it while it was not here.
-    wanted: usize,
+    misses: usize,
     block: Option<Arc<Block>>,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct Block {
 }
 
 /// What there is of a block.
-pub(crate) enum Looked {
+pub(crate) enum BlockLookup {
     /// All of it.
-    Here(Arc<Block>),
+    Hit(Arc<Block>),
     /// Nothing, and it is worth reading, perhaps into the memory of an old one.
-    Wanted(Option<Block>),
+    Load(Option<Block>),
     /// Nothing, and that is all right.
-    Left,
+    Bypass,
 }
 
 impl Block {
@@ -84,10 +84,10 @@ impl Block {
             block.start = start;
             return Some(block);
         }
-        let taken = ALL_BYTES.fetch_add(len, Ordering::Relaxed);
+        let allocated = PROCESS_BYTES.fetch_add(len, Ordering::Relaxed);
         // Made in any case, for its end gives the bytes back.
         let block = Block { start, bytes: vec![0; len] };
-        (taken + len <= ALL_BYTES_MAX).then_some(block)
+        (allocated + len <= PROCESS_BYTES_MAX).then_some(block)
     }
 
     /// To be filled.
@@ -96,7 +96,7 @@ impl Block {
     }
 
     /// The bytes from a position on, at most `len`; none when it begins elsewhere.
-    pub(crate) fn from(&self, position: PhysicalOffset, len: usize) -> &[u8] {
+    pub(crate) fn slice_from(&self, position: PhysicalOffset, len: usize) -> &[u8] {
         let at = usize::try_from(position - self.start).unwrap_or(usize::MAX);
         let rest = self.bytes.get(at..).unwrap_or_default();
         &rest[..rest.len().min(len)]
@@ -105,41 +105,41 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        ALL_BYTES.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        PROCESS_BYTES.fetch_sub(self.bytes.len(), Ordering::Relaxed);
     }
 }
 
-impl Blocks {
+impl BlockCache {
     /// Looks for the block that starts at `start`, in which a record is wanted now and `next` more will be at once.
-    pub(crate) fn look(&self, start: PhysicalOffset, cuts: u64, next: usize) -> Looked {
+    pub(crate) fn lookup(&self, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> BlockLookup {
         let mut table = self.lock();
         table.is_used = true;
-        let place = table.place(start);
+        let slot = table.slot(start);
         let mut old = None;
-        if place.start != start || place.cuts != cuts {
-            old = std::mem::replace(place, Place { start, cuts, wanted: 0, block: None }).block;
+        if slot.start != start || slot.truncations != truncations {
+            old = std::mem::replace(slot, CacheSlot { start, truncations, misses: 0, block: None }).block;
         }
-        if let Some(block) = &place.block {
-            return Looked::Here(Arc::clone(block));
+        if let Some(block) = &slot.block {
+            return BlockLookup::Hit(Arc::clone(block));
         }
-        place.wanted += 1;
-        let is_worth_it = place.wanted + next >= RECORDS_WORTH_IT;
+        slot.misses += 1;
+        let should_load = slot.misses + upcoming_records >= BLOCK_READ_THRESHOLD;
         table.spare = old.and_then(Arc::into_inner).or(table.spare.take());
-        if is_worth_it { Looked::Wanted(table.spare.take()) } else { Looked::Left }
+        if should_load { BlockLookup::Load(table.spare.take()) } else { BlockLookup::Bypass }
     }
 
     /// Keeps a block that was read while the log had been cut back so many times.
-    pub(crate) fn keep(&self, block: Block, cuts: u64) -> Arc<Block> {
+    pub(crate) fn insert(&self, block: Block, truncations: u64) -> Arc<Block> {
         let (start, block) = (block.start, Arc::new(block));
-        *self.lock().place(start) = Place { start, cuts, wanted: 0, block: Some(Arc::clone(&block)) };
+        *self.lock().slot(start) = CacheSlot { start, truncations, misses: 0, block: Some(Arc::clone(&block)) };
         block
     }
 
     /// Forgets all blocks if nobody has looked for one since the last call.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn clear_if_idle(&self) {
         let mut table = self.lock();
         if !std::mem::take(&mut table.is_used) {
-            (table.places, table.spare) = (Vec::new(), None);
+            (table.slots, table.spare) = (Vec::new(), None);
         }
     }
 
@@ -149,10 +149,10 @@ impl Blocks {
 }
 
 impl Table {
-    fn place(&mut self, start: PhysicalOffset) -> &mut Place {
-        self.places.resize(BLOCKS_MAX, Place::default());
-        let number = usize::try_from(start.0 / BLOCK_BYTES).unwrap_or(0);
-        &mut self.places[number % BLOCKS_MAX]
+    fn slot(&mut self, start: PhysicalOffset) -> &mut CacheSlot {
+        self.slots.resize(BLOCKS_MAX, CacheSlot::default());
+        let block_index = usize::try_from(start.0 / BLOCK_BYTES).unwrap_or(0);
+        &mut self.slots[block_index % BLOCKS_MAX]
     }
 }
 
@@ -162,65 +162,65 @@ mod tests {
 
     const START: PhysicalOffset = PhysicalOffset(3 * BLOCK_BYTES);
 
-    fn filled(start: PhysicalOffset, len: usize, with: u8) -> Block {
+    fn filled(start: PhysicalOffset, len: usize, byte: u8) -> Block {
         let mut block = Block::new(start, len, None).unwrap();
-        block.bytes_mut().fill(with);
+        block.bytes_mut().fill(byte);
         block
     }
 
     /// H: here, W: worth reading, L: left.
-    fn look(blocks: &Blocks, start: PhysicalOffset, cuts: u64, next: usize) -> char {
-        match blocks.look(start, cuts, next) {
-            Looked::Here(block) => {
+    fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
+        match cache.lookup(start, truncations, upcoming_records) {
+            BlockLookup::Hit(block) => {
                 assert_eq!(block.start, start);
                 'H'
             }
-            Looked::Wanted(_) => 'W',
-            Looked::Left => 'L',
+            BlockLookup::Load(_) => 'W',
+            BlockLookup::Bypass => 'L',
         }
     }
 
     #[test]
-    fn a_block_is_read_when_enough_of_it_is_wanted() {
-        let blocks = Blocks::default();
-        assert_eq!(look(&blocks, START, 0, RECORDS_WORTH_IT - 1), 'W', "one consumer wants that many");
-        let singly: String = (0..RECORDS_WORTH_IT).map(|_| look(&blocks, START + BLOCK_BYTES, 0, 0)).collect();
-        assert_eq!(singly, "LLLW", "one after the other does");
+    fn a_block_is_loaded_after_enough_misses() {
+        let cache = BlockCache::default();
+        assert_eq!(lookup(&cache, START, 0, BLOCK_READ_THRESHOLD - 1), 'W', "one consumer wants that many");
+        let one_by_one: String = (0..BLOCK_READ_THRESHOLD).map(|_| lookup(&cache, START + BLOCK_BYTES, 0, 0)).collect();
+        assert_eq!(one_by_one, "LLLW", "one after the other does");
     }
 
     #[test]
-    fn a_block_is_good_until_the_log_is_cut_back_or_its_place_is_taken() {
-        let blocks = Blocks::default();
-        blocks.keep(filled(START, 10, 1), 0);
-        assert_eq!(look(&blocks, START, 0, 0), 'H');
-        assert_eq!(look(&blocks, START, 1, 0), 'L');
-        assert_eq!(look(&blocks, START, 0, 0), 'L', "it is forgotten for good");
-        blocks.keep(filled(START, 10, 1), 1);
-        let rival = START + BLOCK_BYTES * i64::try_from(BLOCKS_MAX).unwrap();
-        assert_eq!(look(&blocks, rival, 1, 0), 'L');
-        assert_eq!(look(&blocks, START, 1, 0), 'L');
+    fn a_block_is_cached_until_truncation_or_eviction() {
+        let cache = BlockCache::default();
+        cache.insert(filled(START, 10, 1), 0);
+        assert_eq!(lookup(&cache, START, 0, 0), 'H');
+        assert_eq!(lookup(&cache, START, 1, 0), 'L');
+        assert_eq!(lookup(&cache, START, 0, 0), 'L', "it is forgotten for good");
+        cache.insert(filled(START, 10, 1), 1);
+        let colliding = START + BLOCK_BYTES * i64::try_from(BLOCKS_MAX).unwrap();
+        assert_eq!(lookup(&cache, colliding, 1, 0), 'L');
+        assert_eq!(lookup(&cache, START, 1, 0), 'L');
     }
 
     #[test]
-    fn an_idle_store_keeps_nothing() {
-        let blocks = Blocks::default();
-        blocks.keep(filled(START, 10, 1), 0);
-        assert_eq!(look(&blocks, START, 0, 0), 'H');
-        blocks.rest();
-        assert_eq!(look(&blocks, START, 0, 0), 'H', "it was in use");
-        blocks.rest();
-        blocks.rest();
-        assert!(blocks.lock().places.is_empty());
-        assert_eq!(look(&blocks, START, 0, 0), 'L');
+    fn an_idle_cache_is_cleared() {
+        let cache = BlockCache::default();
+        cache.insert(filled(START, 10, 1), 0);
+        assert_eq!(lookup(&cache, START, 0, 0), 'H');
+        cache.clear_if_idle();
+        assert_eq!(lookup(&cache, START, 0, 0), 'H', "it was in use");
+        cache.clear_if_idle();
+        cache.clear_if_idle();
+        assert!(cache.lock().slots.is_empty());
+        assert_eq!(lookup(&cache, START, 0, 0), 'L');
     }
 
     #[test]
-    fn a_block_gives_what_it_has_and_its_memory_to_the_next() {
+    fn a_block_returns_slices_within_bounds_and_its_buffer_is_reused() {
         let block = filled(START, 10, 7);
-        assert_eq!(block.from(START, 3), [7; 3]);
-        assert_eq!(block.from(START + 8, 3), [7; 2]);
-        for elsewhere in [START + 10, START + 11, START + -1, PhysicalOffset(0)] {
-            assert!(block.from(elsewhere, 3).is_empty(), "{elsewhere}");
+        assert_eq!(block.slice_from(START, 3), [7; 3]);
+        assert_eq!(block.slice_from(START + 8, 3), [7; 2]);
+        for outside in [START + 10, START + 11, START + -1, PhysicalOffset(0)] {
+            assert!(block.slice_from(outside, 3).is_empty(), "{outside}");
         }
         let memory = block.bytes.as_ptr();
         let next = Block::new(START + BLOCK_BYTES, 10, Some(block)).unwrap();

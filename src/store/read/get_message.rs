@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::gather::Gather;
+use super::gather::RecordGatherer;
 use super::view::View;
 use crate::config::Transfer;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::{Range, Unit};
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
@@ -18,7 +18,7 @@ const READ_BYTES_MAX: usize = 128 << 20;
 /// Java: `maxFilterMessageSize` of 16,000 bytes: units that one read looks at.
 const UNITS_MAX: usize = 800;
 /// Memory that is taken for an answer before its records are found; a frame is no longer.
-const EXPECTED_BYTES_MAX: usize = 16 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
 
 /// What to read.
 pub struct ReadRequest<'a> {
@@ -59,7 +59,7 @@ pub enum GetStatus {
 
 /// The outcome of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct ReadResult {
     /// What it found.
     pub status: GetStatus,
     /// Where to go on.
@@ -73,29 +73,29 @@ pub struct Read {
     /// Bytes of them all.
     pub bytes: usize,
     /// The messages lie so far behind the end of the log that a slave should serve them (`suggestPullingFromSlave`).
-    pub cold: bool,
+    pub is_cold: bool,
 }
 
-impl Read {
-    fn nothing(status: GetStatus, next: QueueOffset, range: Range) -> Read {
-        Read { status, next, min: range.min, max: range.max, messages: Vec::new(), bytes: 0, cold: false }
+impl ReadResult {
+    fn empty(status: GetStatus, next: QueueOffset, range: Range) -> ReadResult {
+        ReadResult { status, next, min: range.min, max: range.max, messages: Vec::new(), bytes: 0, is_cold: false }
     }
 }
 
 /// The outcome of a read with its messages in one piece, as an answer carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
+pub struct ReadBatch {
     /// What was found, without the messages.
-    pub read: Read,
+    pub read: ReadResult,
     /// The records one behind the other.
     pub records: Bytes,
     /// The length of each.
     pub lengths: Vec<usize>,
 }
 
-impl Batch {
-    fn nothing(status: GetStatus, next: QueueOffset, range: Range) -> Batch {
-        Batch { read: Read::nothing(status, next, range), records: Bytes::new(), lengths: Vec::new() }
+impl ReadBatch {
+    fn empty(status: GetStatus, next: QueueOffset, range: Range) -> ReadBatch {
+        ReadBatch { read: ReadResult::empty(status, next, range), records: Bytes::new(), lengths: Vec::new() }
     }
 }
 
@@ -104,8 +104,8 @@ impl View {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] without patience when the device would be needed; [`ReadError::Failed`] when a read failed.
-    pub fn read(&self, request: &ReadRequest<'_>, patience: Patience) -> Result<Read, ReadError> {
-        let Batch { mut read, mut records, lengths } = self.read_batch(request, patience)?;
+    pub fn read(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadResult, ReadError> {
+        let ReadBatch { mut read, mut records, lengths } = self.read_batch(request, read_mode)?;
         read.messages = lengths.into_iter().map(|len| records.split_to(len)).collect();
         Ok(read)
     }
@@ -114,21 +114,21 @@ impl View {
     ///
     /// # Errors
     /// As [`View::read`].
-    pub fn read_batch(&self, request: &ReadRequest<'_>, patience: Patience) -> Result<Batch, ReadError> {
+    pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let from = request.from;
-        let cuts = self.shared.log.cuts();
+        let truncations = self.shared.log.truncations();
         let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {
-            return Ok(Batch::nothing(GetStatus::NoMessageInQueue, QueueOffset(0), Range::default()));
+            return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), Range::default()));
         };
         let range = queue.range();
         if range.max.0 == 0 {
-            return Ok(Batch::nothing(GetStatus::NoMessageInQueue, QueueOffset(0), range));
+            return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), range));
         } else if from < range.min {
-            return Ok(Batch::nothing(GetStatus::OffsetTooSmall, range.min, range));
+            return Ok(ReadBatch::empty(GetStatus::OffsetTooSmall, range.min, range));
         } else if from == range.max {
-            return Ok(Batch::nothing(GetStatus::OffsetOverflowOne, from, range));
+            return Ok(ReadBatch::empty(GetStatus::OffsetOverflowOne, from, range));
         } else if from > range.max {
-            return Ok(Batch::nothing(GetStatus::OffsetOverflowBadly, range.max, range));
+            return Ok(ReadBatch::empty(GetStatus::OffsetOverflowBadly, range.max, range));
         }
         // Without a filter every unit is a message, and no more are needed than messages are wanted.
         let limits = Limits {
@@ -140,17 +140,17 @@ impl View {
             Some(_) => UNITS_MAX.max(request.max_messages),
             None => limits.messages(true).max(limits.messages(false)).max(1),
         };
-        let units = self.shared.queues.read(&queue, from.0, units_max, patience)?;
+        let units = self.shared.queues.read(&queue, from.0, units_max, read_mode)?;
         if units.is_empty() {
             // Its file went with retention since the look at the range.
             let range = queue.range();
-            return Ok(Batch::nothing(GetStatus::OffsetFoundNull, range.min.max(from), range));
+            return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
         let selection = self.select(request, &units, &limits);
-        let batch = self.load(selection, range, patience)?;
-        if self.shared.log.cuts() != cuts {
+        let batch = self.load(selection, range, read_mode)?;
+        if self.shared.log.truncations() != truncations {
             // The units may point to where other records stand by now.
-            return Ok(Batch::nothing(GetStatus::OffsetFoundNull, from, queue.range()));
+            return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.range()));
         }
         Ok(batch)
     }
@@ -158,19 +158,19 @@ impl View {
     /// Picks units until the batch is full.
     fn select(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
         let end = self.shared.log.written();
-        let hot = self.shared.options.hot_bytes();
+        let hot_bytes = self.shared.options.hot_bytes();
         let units_max = units.len().min(limits.messages(true).max(limits.messages(false)));
         let mut selection =
-            Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, cold: false };
+            Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, is_cold: false };
         for unit in units {
             let size = usize::try_from(unit.size).unwrap_or(0);
-            let is_hot = end - unit.physical <= hot;
+            let is_hot = end - unit.physical <= hot_bytes;
             if limits.is_full(&selection, size, is_hot) {
                 break;
             }
             selection.next = selection.next + 1;
-            selection.cold = !is_hot;
-            if unit.is_blank() || request.filter.is_some_and(|wanted| !wanted(unit.tags_code)) {
+            selection.is_cold = !is_hot;
+            if unit.is_blank() || request.filter.is_some_and(|filter| !filter(unit.tags_code)) {
                 continue;
             }
             selection.bytes += size;
@@ -180,20 +180,20 @@ impl View {
     }
 
     /// Reads the records; neighbours in the log with one read.
-    fn load(&self, selection: Selection, range: Range, patience: Patience) -> Result<Batch, ReadError> {
-        let mut read = Read::nothing(GetStatus::NoMatchedMessage, selection.next, range);
-        read.cold = selection.cold;
+    fn load(&self, selection: Selection, range: Range, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+        let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
+        read.is_cold = selection.is_cold;
         let log = &self.shared.log;
         // A damaged unit may say any length.
-        let expected = selection.bytes.min(EXPECTED_BYTES_MAX);
-        let mut gather = Gather::new(log, &self.shared.blocks, patience, expected);
+        let expected = selection.bytes.min(PREALLOCATED_BYTES_MAX);
+        let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected);
         let mut lengths = Vec::with_capacity(selection.units.len());
         let mut rest = selection.units.as_slice();
-        while let Some((run, len)) = neighbours(rest, log.segment_bytes()) {
+        while let Some((run, len)) = contiguous_prefix(rest, log.segment_bytes()) {
             let start = run.first().map_or(PhysicalOffset(0), |unit| unit.physical);
-            let before = gather.bytes.len();
-            if gather.add(start, len, rest)? {
-                self.keep_whole(&mut gather.bytes, before, run, read.cold, &mut lengths);
+            let before = gatherer.bytes.len();
+            if gatherer.add(start, len, rest)? {
+                self.retain_valid_records(&mut gatherer.bytes, before, run, read.is_cold, &mut lengths);
             } else if lengths.is_empty() {
                 // Retention was faster.
                 read.status = GetStatus::MessageWasRemoving;
@@ -203,27 +203,27 @@ impl View {
         if !lengths.is_empty() {
             read.status = GetStatus::Found;
         }
-        read.bytes = gather.bytes.len();
-        Ok(Batch { read, records: gather.bytes.into(), lengths })
+        read.bytes = gatherer.bytes.len();
+        Ok(ReadBatch { read, records: gatherer.bytes.into(), lengths })
     }
 }
 
 impl View {
     /// Leaves out what is no message any more: clients stop at it and drop what comes behind it. Bodies are compared with their CRC only where they
     /// come from the disk.
-    fn keep_whole(&self, bytes: &mut Vec<u8>, start: usize, run: &[Unit], cold: bool, lengths: &mut Vec<usize>) {
+    fn retain_valid_records(&self, bytes: &mut Vec<u8>, start: usize, run: &[Unit], is_cold: bool, lengths: &mut Vec<usize>) {
         let (mut from, mut to) = (start, start);
         for unit in run {
             let end = from + usize::try_from(unit.size).unwrap_or(0);
             let found = bytes.get(from..end).unwrap_or_default();
-            if corruption::is_readable(found, unit.physical, cold || self.shared.is_inherited(unit.physical)) {
+            if corruption::is_readable(found, unit.physical, is_cold || self.shared.is_from_previous_run(unit.physical)) {
                 lengths.push(end - from);
                 if from != to {
                     bytes.copy_within(from..end, to);
                 }
                 to += end - from;
             } else {
-                self.shared.log.tell_damaged(unit.physical);
+                self.shared.log.report_corrupt(unit.physical);
             }
             from = end;
         }
@@ -263,11 +263,11 @@ struct Selection {
     units: Vec<Unit>,
     bytes: usize,
     next: QueueOffset,
-    cold: bool,
+    is_cold: bool,
 }
 
 /// The first units whose records lie side by side in one file, and their bytes.
-fn neighbours(units: &[Unit], segment_bytes: i64) -> Option<(&[Unit], usize)> {
+fn contiguous_prefix(units: &[Unit], segment_bytes: i64) -> Option<(&[Unit], usize)> {
     let first = units.first()?;
     let file_end = first.physical.0 - first.physical.0.rem_euclid(segment_bytes) + segment_bytes;
     let mut end = first.physical + i64::from(first.size);

@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 
-use super::gather::Gather;
+use super::gather::RecordGatherer;
 use super::view::View;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::Unit;
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
 /// How long a run may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RunLimit {
+pub struct ScanLimit {
     /// Places at most.
     pub messages: usize,
     /// It ends with the record that reaches so many bytes.
@@ -21,16 +21,16 @@ pub struct RunLimit {
 
 /// Places of a queue that follow each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct QueueScan {
     /// In their order.
-    pub entries: Vec<RunEntry>,
+    pub entries: Vec<ScanEntry>,
     /// Where to go on.
     pub next: QueueOffset,
 }
 
 /// One place of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RunEntry {
+pub struct ScanEntry {
     /// Which.
     pub offset: QueueOffset,
     /// Where its record starts.
@@ -46,51 +46,51 @@ impl View {
     ///
     /// # Errors
     /// As [`View::read`].
-    pub fn read_run(
+    pub fn scan_queue(
         &self,
         topic: &str,
         queue: QueueId,
         from: QueueOffset,
-        limit: RunLimit,
-        patience: Patience,
-    ) -> Result<Run, ReadError> {
-        let cuts = self.shared.log.cuts();
-        let nothing = |next| Ok(Run { entries: Vec::new(), next });
-        let Some(queue) = self.shared.queues.get(topic, queue) else { return nothing(from) };
+        limit: ScanLimit,
+        read_mode: ReadMode,
+    ) -> Result<QueueScan, ReadError> {
+        let truncations = self.shared.log.truncations();
+        let empty = |next| Ok(QueueScan { entries: Vec::new(), next });
+        let Some(queue) = self.shared.queues.get(topic, queue) else { return empty(from) };
         let range = queue.range();
         let first = from.max(range.min);
         let count = usize::try_from(range.max - first).unwrap_or(0).min(limit.messages);
         if count == 0 {
-            return nothing(first);
+            return empty(first);
         }
-        let units = self.shared.queues.read(&queue, first.0, count, patience)?;
-        let (mut records, lengths) = self.gather_run(&units, limit.bytes, patience)?;
-        if self.shared.log.cuts() != cuts {
+        let units = self.shared.queues.read(&queue, first.0, count, read_mode)?;
+        let (mut records, lengths) = self.gather_records(&units, limit.bytes, read_mode)?;
+        if self.shared.log.truncations() != truncations {
             // The units may point to where other records stand by now.
-            return nothing(first);
+            return empty(first);
         }
-        let mut run = Run { entries: Vec::with_capacity(lengths.len()), next: first };
+        let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first };
         for (unit, len) in units.iter().zip(lengths) {
             let record =
                 Some(records.split_to(len)).filter(|record| corruption::is_readable(record, unit.physical, true));
-            run.entries.push(RunEntry { offset: run.next, physical: unit.physical, tags_code: unit.tags_code, record });
-            run.next = run.next + 1;
+            scan.entries.push(ScanEntry { offset: scan.next, physical: unit.physical, tags_code: unit.tags_code, record });
+            scan.next = scan.next + 1;
         }
-        Ok(run)
+        Ok(scan)
     }
 
     /// The records of the first units, and the length of each: 0 where the log has none.
-    fn gather_run(&self, units: &[Unit], bytes: usize, patience: Patience) -> Result<(Bytes, Vec<usize>), ReadError> {
-        let mut gather = Gather::new(&self.shared.log, &self.shared.blocks, patience, 0);
+    fn gather_records(&self, units: &[Unit], max_bytes: usize, read_mode: ReadMode) -> Result<(Bytes, Vec<usize>), ReadError> {
+        let mut gatherer = RecordGatherer::new(&self.shared.log, &self.shared.block_cache, read_mode, 0);
         let mut lengths = Vec::with_capacity(units.len());
         for (index, unit) in units.iter().enumerate() {
             let len = usize::try_from(unit.size).unwrap_or(0);
-            let is_there = !unit.is_blank() && gather.add(unit.physical, len, &units[index..])?;
-            lengths.push(if is_there { len } else { 0 });
-            if gather.bytes.len() >= bytes {
+            let is_found = !unit.is_blank() && gatherer.add(unit.physical, len, &units[index..])?;
+            lengths.push(if is_found { len } else { 0 });
+            if gatherer.bytes.len() >= max_bytes {
                 break;
             }
         }
-        Ok((gather.bytes.into(), lengths))
+        Ok((gatherer.bytes.into(), lengths))
     }
 }

@@ -3,7 +3,7 @@
 use super::view::View;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::table::partition_point;
 use crate::store::error::ReadError;
 
@@ -21,22 +21,22 @@ impl View {
         queue: QueueId,
         time: Millis,
         boundary: Boundary,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
         // What is deleted was stored before everything that is there.
-        let stored = |offset: i64| -> Result<Option<Millis>, ReadError> {
-            match self.shared.queues.read(&queue, offset, 1, patience)?.first() {
-                Some(unit) if !unit.is_blank() => self.time_of(unit, patience),
+        let store_time_at = |offset: i64| -> Result<Option<Millis>, ReadError> {
+            match self.shared.queues.read(&queue, offset, 1, read_mode)?.first() {
+                Some(unit) if !unit.is_blank() => self.unit_store_time(unit, read_mode),
                 _ => Ok(None),
             }
         };
         let (min, max) = (range.min.0, range.max.0);
         let found = match boundary {
-            Boundary::Lower => partition_point(min, max, |at| stored(at).map(|t| t.is_none_or(|t| t < time)))?,
+            Boundary::Lower => partition_point(min, max, |at| store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time < time)))?,
             Boundary::Upper => {
-                let after = partition_point(min, max, |at| stored(at).map(|t| t.is_none_or(|t| t <= time)))?;
+                let after = partition_point(min, max, |at| store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time <= time)))?;
                 (after - 1).max(min)
             }
         };

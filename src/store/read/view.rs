@@ -12,8 +12,8 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::store::commit_log::record::{self, Found};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::{Range, Unit};
 use crate::store::dispatch::dispatcher;
 use crate::store::error::{Error, ReadError};
@@ -35,7 +35,7 @@ pub struct View {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Usage {
     /// The oldest byte of the log.
-    pub first: PhysicalOffset,
+    pub log_start: PhysicalOffset,
     /// The end of the log.
     pub written: PhysicalOffset,
     /// How far it is durable.
@@ -72,7 +72,7 @@ pub struct KeyQuery<'a> {
     /// A word of KEYS, a UNIQ_KEY, or with `tag` a tag.
     pub key: &'a str,
     /// `indexType` T of 5.5: look for a tag.
-    pub tag: bool,
+    pub is_tag: bool,
     /// At most so many; 64 is the limit.
     pub max: usize,
     /// Oldest store time.
@@ -105,8 +105,8 @@ impl View {
 
     /// The number that the next message of a queue gets while this store leads: what is not dispatched counts too.
     #[must_use]
-    pub fn next_number(&self, topic: &str, queue: QueueId) -> QueueOffset {
-        self.shared.queues.get(topic, queue).map(|queue| queue.assigned()).unwrap_or_default()
+    pub fn next_queue_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
+        self.shared.queues.get(topic, queue).map(|queue| queue.next_offset()).unwrap_or_default()
     }
 
     /// Topics that have queues, by name.
@@ -119,19 +119,19 @@ impl View {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] without patience, or a failed read.
-    pub fn record_at(&self, position: PhysicalOffset, patience: Patience) -> Result<Option<Bytes>, ReadError> {
+    pub fn record_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<Option<Bytes>, ReadError> {
         let log = &self.shared.log;
         let end = self.shared.dispatched();
         if position.0 < 0 || position >= end {
             return Ok(None);
         }
-        let Some(mut bytes) = log.read_up_to(position, end, FIRST_READ_BYTES, patience)? else { return Ok(None) };
-        if let Found::Incomplete { needed } = record::find(&bytes, position, BodyCrc::Trust) {
-            let Some(whole) = log.read(position, needed, patience)? else { return Ok(None) };
+        let Some(mut bytes) = log.read_up_to(position, end, FIRST_READ_BYTES, read_mode)? else { return Ok(None) };
+        if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
+            let Some(whole) = log.read(position, needed, read_mode)? else { return Ok(None) };
             bytes = whole;
         }
-        Ok(match record::find(&bytes, position, BodyCrc::Check) {
-            Found::Record(record) if !corruption::is_lost(&record) => {
+        Ok(match record::parse_at(&bytes, position, BodyCrc::Check) {
+            RecordParseResult::Record(record) if !corruption::is_lost(&record) => {
                 let len = record.bytes.len();
                 Some(bytes.slice(..len))
             }
@@ -149,7 +149,7 @@ impl View {
     #[must_use]
     pub fn log_range(&self) -> (PhysicalOffset, PhysicalOffset) {
         let written = self.shared.log.written();
-        (self.shared.log.first().min(written), written)
+        (self.shared.log.start().min(written), written)
     }
 
     /// How far the log is durable.
@@ -160,14 +160,14 @@ impl View {
 
     /// Whether the disk has room for messages, as far as is known.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_disk_space(&self) -> bool {
         !self.shared.is_full.load(Ordering::Relaxed)
     }
 
     /// Retention wants the log below this position, and waits until what is still needed of it is appended again.
     #[must_use]
-    pub fn expiring(&self) -> Option<PhysicalOffset> {
-        self.shared.expiring()
+    pub fn expiring_before(&self) -> Option<PhysicalOffset> {
+        self.shared.expiring_before()
     }
 
     /// How far messages are shown.
@@ -188,13 +188,13 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn log_bytes(&self, from: PhysicalOffset, max: usize, patience: Patience) -> Result<Option<Bytes>, ReadError> {
+    pub fn log_bytes(&self, from: PhysicalOffset, max: usize, read_mode: ReadMode) -> Result<Option<Bytes>, ReadError> {
         let log = &self.shared.log;
         let (first, written) = self.log_range();
         if max == 0 || from < first || from >= written {
             return Ok(None);
         }
-        log.read_up_to(from, written, max, patience)
+        log.read_up_to(from, written, max, read_mode)
     }
 
     /// One entry of a consume queue; none when there is no such message any more or yet.
@@ -206,14 +206,14 @@ impl View {
         topic: &str,
         queue: QueueId,
         offset: QueueOffset,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Option<Unit>, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(None) };
         let range = queue.range();
         if offset < range.min || offset >= range.max {
             return Ok(None);
         }
-        let units = self.shared.queues.read(&queue, offset.0, 1, patience)?;
+        let units = self.shared.queues.read(&queue, offset.0, 1, read_mode)?;
         Ok(units.first().copied().filter(|unit| !unit.is_blank()))
     }
 
@@ -227,9 +227,9 @@ impl View {
         topic: &str,
         queue: QueueId,
         offset: QueueOffset,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Option<bool>, ReadError> {
-        let unit = self.queue_unit(topic, queue, offset, patience)?;
+        let unit = self.queue_unit(topic, queue, offset, read_mode)?;
         Ok(unit.map(|unit| self.shared.dispatched() - unit.physical <= self.shared.options.hot_bytes()))
     }
 
@@ -242,19 +242,19 @@ impl View {
         topic: &str,
         queue: QueueId,
         offset: QueueOffset,
-        patience: Patience,
+        read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
-        match self.queue_unit(topic, queue, offset, patience)? {
-            Some(unit) => self.time_of(&unit, patience),
+        match self.queue_unit(topic, queue, offset, read_mode)? {
+            Some(unit) => self.unit_store_time(&unit, read_mode),
             None => Ok(None),
         }
     }
 
     /// The store time of the record a unit points to.
-    pub(super) fn time_of(&self, unit: &Unit, patience: Patience) -> Result<Option<Millis>, ReadError> {
+    pub(super) fn unit_store_time(&self, unit: &Unit, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         // Both hosts may be IPv6: the store time ends at byte 76 at the latest.
         let len = usize::try_from(unit.size).unwrap_or(0).min(76);
-        let Some(bytes) = self.shared.log.read(unit.physical, len, patience)? else { return Ok(None) };
+        let Some(bytes) = self.shared.log.read(unit.physical, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))
     }
 
@@ -265,22 +265,22 @@ impl View {
     /// # Errors
     /// A failed read. May block: for the I/O pool.
     pub fn query_key(&self, query: &KeyQuery<'_>) -> Result<KeyRecords, Error> {
-        let hash = match query.tag {
+        let hash = match query.is_tag {
             true => dispatcher::tag_hash(query.topic, query.key),
             false => java_hash::index_key_hash(query.topic, query.key),
         };
         let max = query.max.min(QUERY_RECORDS_MAX);
-        let mut positions = self.shared.index.query(hash, max, query.begin, query.end)?;
-        positions.found.sort();
-        let mut records = Vec::with_capacity(positions.found.len());
-        for position in positions.found {
-            let record = match self.record_at(position, Patience::MayBlock) {
+        let mut lookup = self.shared.index.query(hash, max, query.begin, query.end)?;
+        lookup.positions.sort();
+        let mut records = Vec::with_capacity(lookup.positions.len());
+        for position in lookup.positions {
+            let record = match self.record_at(position, ReadMode::Blocking) {
                 Ok(Some(record)) => record,
                 Ok(None) | Err(ReadError::WouldBlock) => continue,
                 Err(ReadError::Failed(error)) => return Err(error),
             };
-            let matches = match record::find(&record, position, BodyCrc::Trust) {
-                Found::Record(view) => has_key(&view, query),
+            let matches = match record::parse_at(&record, position, BodyCrc::Trust) {
+                RecordParseResult::Record(view) => has_key(&view, query),
                 _ => false,
             };
             if matches {
@@ -289,8 +289,8 @@ impl View {
         }
         Ok(KeyRecords {
             records,
-            index_last_update_time: positions.last_update,
-            index_last_update_offset: positions.last_physical,
+            index_last_update_time: lookup.last_update,
+            index_last_update_offset: lookup.last_physical,
         })
     }
 
@@ -323,17 +323,17 @@ impl View {
     }
 
     /// Messages that queues hold, of these topics.
-    pub fn messages(&self, counts: impl Fn(&str) -> bool) -> i64 {
-        self.shared.queues.held(counts)
+    pub fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
+        self.shared.queues.retained_messages(includes_topic)
     }
 
     /// When the oldest message of the log was stored; `None` if the log is empty.
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn earliest_store_time(&self, patience: Patience) -> Result<Option<Millis>, ReadError> {
+    pub fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         let (first, written) = self.log_range();
-        Ok(self.shared.log.read_up_to(first, written, 76, patience)?.as_deref().and_then(store_time_of))
+        Ok(self.shared.log.read_up_to(first, written, 76, read_mode)?.as_deref().and_then(store_time_of))
     }
 
     /// Sizes and positions as of now.
@@ -344,11 +344,11 @@ impl View {
         let dispatched = self.shared.dispatched();
         let flushed = self.shared.flushed();
         let written = log.written();
-        let first = log.first();
+        let first = log.start();
         let segments = (written.0 - first.0 + log.segment_bytes() - 1) / log.segment_bytes();
         let disks = self.shared.disks();
         Usage {
-            first,
+            log_start: first,
             written,
             flushed,
             dispatched,
@@ -359,7 +359,7 @@ impl View {
             disk_used_ratio: disks.log.used_ratio(),
             disk: disks.log,
             queues_disk_used_ratio: disks.queues.unwrap_or(disks.log).used_ratio(),
-            earliest_store_time: self.earliest_store_time(Patience::CachedOnly).ok().flatten(),
+            earliest_store_time: self.earliest_store_time(ReadMode::CacheOnly).ok().flatten(),
             newest_store_time: Millis(self.shared.newest_time.load(Ordering::Relaxed)),
             index_bytes: self.shared.index.bytes(),
         }
@@ -379,9 +379,9 @@ fn has_key(record: &RecordView<'_>, query: &KeyQuery<'_>) -> bool {
     if record.topic != query.topic {
         return false;
     }
-    if query.tag {
+    if query.is_tag {
         return record.property(key::TAGS) == Some(query.key);
     }
-    let mut words = record.property(key::KEYS).unwrap_or_default().split(' ');
-    record.property(key::UNIQ_KEY) == Some(query.key) || words.any(|word| word == query.key)
+    let mut keys = record.property(key::KEYS).unwrap_or_default().split(' ');
+    record.property(key::UNIQ_KEY) == Some(query.key) || keys.any(|candidate| candidate == query.key)
 }

@@ -18,8 +18,8 @@ use crate::store::error::Error;
 
 /// Java maps one page.
 const FILE_BYTES: usize = 4096;
-const MARK_AT: usize = 4064;
-const MARK_MAGIC: [u8; 4] = *b"MQC1";
+const EXTENSION_OFFSET: usize = 4064;
+const EXTENSION_MAGIC: [u8; 4] = *b"MQC1";
 
 /// The content of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,14 +32,14 @@ pub(crate) struct Checkpoint {
     /// All records before it are in flushed consume queues; 0 when unknown.
     pub(crate) queues_position: PhysicalOffset,
     /// What we know more; none when Java wrote the file last.
-    pub(crate) ours: Option<Ours>,
+    pub(crate) extension: Option<CheckpointExtension>,
 }
 
 /// Our mark: `queues_position` is the start of a record, or the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ours {
+pub(crate) struct CheckpointExtension {
     /// Sum of the ends of all consume queues at `queues_position`; unknown when more than that was dispatched already.
-    pub(crate) messages: Option<i64>,
+    pub(crate) message_count: Option<i64>,
 }
 
 impl Checkpoint {
@@ -56,58 +56,58 @@ impl Checkpoint {
         for (at, field) in fields.into_iter().enumerate() {
             bytes[at * 8..at * 8 + 8].copy_from_slice(&field.to_be_bytes());
         }
-        if let Some(ours) = self.ours {
-            let messages = ours.messages.unwrap_or(-1);
-            let mark = &mut bytes[MARK_AT..];
-            mark[8..16].copy_from_slice(&self.queues_position.0.to_be_bytes());
-            mark[16..24].copy_from_slice(&messages.to_be_bytes());
-            let crc = crc32fast::hash(&mark[8..24]);
-            mark[..4].copy_from_slice(&MARK_MAGIC);
-            mark[4..8].copy_from_slice(&crc.to_be_bytes());
+        if let Some(extension) = self.extension {
+            let messages = extension.message_count.unwrap_or(-1);
+            let extension_bytes = &mut bytes[EXTENSION_OFFSET..];
+            extension_bytes[8..16].copy_from_slice(&self.queues_position.0.to_be_bytes());
+            extension_bytes[16..24].copy_from_slice(&messages.to_be_bytes());
+            let crc = crc32fast::hash(&extension_bytes[8..24]);
+            extension_bytes[..4].copy_from_slice(&EXTENSION_MAGIC);
+            extension_bytes[4..8].copy_from_slice(&crc.to_be_bytes());
         }
         bytes
     }
 
     /// A shorter file reads as if zeros followed; a negative position is none.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Checkpoint {
-        let long = |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |c| i64::from_be_bytes(*c));
-        let position = long(40).max(0);
-        let crc = bytes.get(MARK_AT + 8..MARK_AT + 24).map(crc32fast::hash).unwrap_or_default();
-        let marked = bytes.get(MARK_AT..MARK_AT + 4) == Some(&MARK_MAGIC[..])
-            && bytes.get(MARK_AT + 4..MARK_AT + 8) == Some(&crc.to_be_bytes()[..])
-            && long(MARK_AT + 8) == position;
+        let read_i64 = |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |c| i64::from_be_bytes(*c));
+        let position = read_i64(40).max(0);
+        let crc = bytes.get(EXTENSION_OFFSET + 8..EXTENSION_OFFSET + 24).map(crc32fast::hash).unwrap_or_default();
+        let has_extension = bytes.get(EXTENSION_OFFSET..EXTENSION_OFFSET + 4) == Some(&EXTENSION_MAGIC[..])
+            && bytes.get(EXTENSION_OFFSET + 4..EXTENSION_OFFSET + 8) == Some(&crc.to_be_bytes()[..])
+            && read_i64(EXTENSION_OFFSET + 8) == position;
         Checkpoint {
-            log_time: Millis(long(0)),
-            queues_time: Millis(long(8)),
-            index_time: Millis(long(16)),
-            master_flushed: long(24),
-            confirmed: long(32),
+            log_time: Millis(read_i64(0)),
+            queues_time: Millis(read_i64(8)),
+            index_time: Millis(read_i64(16)),
+            master_flushed: read_i64(24),
+            confirmed: read_i64(32),
             queues_position: PhysicalOffset(position),
-            ours: marked.then(|| Ours { messages: Some(long(MARK_AT + 16)).filter(|messages| *messages >= 0) }),
+            extension: has_extension.then(|| CheckpointExtension { message_count: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|messages| *messages >= 0) }),
         }
     }
 
     /// Queues and log are trusted only below a position from now on. The times are not: they do not say which of two records of
     /// one millisecond is meant, and 0 means the oldest file.
-    pub(crate) fn lowered(self, position: PhysicalOffset) -> Checkpoint {
+    pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
             queues_position: self.queues_position.min(position),
             queues_time: Millis(0),
             master_flushed: self.master_flushed.min(position.0),
             confirmed: self.confirmed.min(position.0),
-            ours: None,
+            extension: None,
             ..self
         }
     }
 
     /// Queues are about to go: their messages are missing in the sum from now on, which must not look like a loss.
-    pub(crate) fn store_uncounted(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-        let uncounted = Some(Ours { messages: None });
-        if self.ours.is_none_or(|ours| ours.messages.is_none()) {
+    pub(crate) fn clear_message_count(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+        let without_count = Some(CheckpointExtension { message_count: None });
+        if self.extension.is_none_or(|extension| extension.message_count.is_none()) {
             return Ok(());
         }
-        let changed = Checkpoint { ours: uncounted, ..*self };
-        changed.store(disk, path)?;
+        let changed = Checkpoint { extension: without_count, ..*self };
+        changed.save(disk, path)?;
         *self = changed;
         Ok(())
     }
@@ -121,13 +121,13 @@ impl Checkpoint {
     }
 
     /// Writes in place, as Java does: one page, and a torn write loses at most our mark.
-    pub(crate) fn store(self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    pub(crate) fn save(self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let is_new = !disk.exists(path);
         let file = disk.open(path, OpenMode::Create { len: FILE_BYTES as u64 }).map_err(Error::io("open", path))?;
         file.write_all_at(0, &self.to_bytes()).map_err(Error::io("write", path))?;
         file.sync().map_err(Error::io("sync", path))?;
         match path.parent() {
-            Some(folder) if is_new => disk.sync_dir(folder).map_err(Error::io("sync", folder)),
+            Some(dir) if is_new => disk.sync_dir(dir).map_err(Error::io("sync", dir)),
             _ => Ok(()),
         }
     }
@@ -145,32 +145,32 @@ mod tests {
             master_flushed: 7,
             confirmed: 8,
             queues_position: PhysicalOffset(4096),
-            ours: Some(Ours { messages: Some(12) }),
+            extension: Some(CheckpointExtension { message_count: Some(12) }),
         }
     }
 
     #[test]
-    fn reads_what_it_wrote() {
+    fn round_trips() {
         assert_eq!(Checkpoint::from_bytes(&sample().to_bytes()), sample());
-        for ours in [None, Some(Ours { messages: None }), Some(Ours { messages: Some(0) })] {
-            let other = Checkpoint { ours, ..sample() };
+        for extension in [None, Some(CheckpointExtension { message_count: None }), Some(CheckpointExtension { message_count: Some(0) })] {
+            let other = Checkpoint { extension, ..sample() };
             assert_eq!(Checkpoint::from_bytes(&other.to_bytes()), other);
         }
     }
 
     #[test]
-    fn the_mark_is_void_after_java_moved_the_position() {
+    fn the_extension_is_ignored_after_java_moved_the_position() {
         let mut bytes = sample().to_bytes();
         bytes[40..48].copy_from_slice(&8192i64.to_be_bytes());
-        let expected = Checkpoint { queues_position: PhysicalOffset(8192), ours: None, ..sample() };
+        let expected = Checkpoint { queues_position: PhysicalOffset(8192), extension: None, ..sample() };
         assert_eq!(Checkpoint::from_bytes(&bytes), expected);
     }
 
     #[test]
-    fn a_damaged_mark_is_none() {
+    fn a_corrupt_extension_is_ignored() {
         let mut bytes = sample().to_bytes();
-        bytes[MARK_AT + 20] ^= 1;
-        assert_eq!(Checkpoint::from_bytes(&bytes), Checkpoint { ours: None, ..sample() });
+        bytes[EXTENSION_OFFSET + 20] ^= 1;
+        assert_eq!(Checkpoint::from_bytes(&bytes), Checkpoint { extension: None, ..sample() });
     }
 
     #[test]

@@ -6,31 +6,31 @@ use std::sync::Arc;
 use super::super::error::{Error, ReadError};
 use super::super::index;
 use super::super::job::{self, WriteTails};
-use super::super::options::{Commits, Options};
+use super::super::options::{CommitOffsetSource, Options};
 use super::super::shared::{Shared, index_file_name};
 use super::checkpoint::Checkpoint;
 use super::index::load_index;
 use super::lost_messages;
-use super::plan::{self, Evidence, Plan};
-use super::repair::{NextNumbers, Verdict};
+use super::plan::{self, DiskState, Plan};
+use super::repair::{ExpectedOffsets, OffsetCheck};
 use super::{Phase, Progress};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc};
 use crate::store::commit_log::durable_offset;
-use crate::store::commit_log::record::{self, Found};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::end_offsets;
-use crate::store::consume_queue::queue::{Numbering, Queue, TailsDue};
+use crate::store::consume_queue::queue::{OffsetSource, Queue, TailSelection};
 use crate::store::consume_queue::table::QueueFile;
-use crate::store::dispatch::dispatcher::{self, Dispatched, Gap};
+use crate::store::dispatch::dispatcher::{self, Dispatched, QueueGap};
 use crate::store::retention::maintenance::TAIL_UNITS_MAX;
 
 /// The log is read in pieces of this many bytes; progress is reported after each.
 const WINDOW_BYTES: usize = 4 << 20;
 
 /// A store that is ready to run.
-pub(in crate::store) struct Outcome {
+pub(in crate::store) struct RecoveredStore {
     pub(in crate::store) shared: Arc<Shared>,
     pub(in crate::store) end: PhysicalOffset,
     /// The queues hold everything below.
@@ -43,9 +43,9 @@ pub(in crate::store) struct Outcome {
     pub(in crate::store) unsynced_files: Vec<QueueFile>,
     pub(in crate::store) unsynced_index: Vec<u64>,
     /// Where the first message stood that was lost because the log is damaged.
-    pub(in crate::store) damaged: Option<PhysicalOffset>,
+    pub(in crate::store) first_lost: Option<PhysicalOffset>,
     /// This copy lacks messages of the log, because it was damaged now or before.
-    pub(in crate::store) lacks_messages: bool,
+    pub(in crate::store) has_lost_messages: bool,
     /// The machine went down with the last life of the store.
     pub(in crate::store) has_lost_power: bool,
 }
@@ -54,7 +54,7 @@ pub(in crate::store) struct Outcome {
 pub(super) struct Recovery<'a> {
     pub(super) shared: Arc<Shared>,
     pub(super) disk: &'a dyn Disk,
-    pub(super) evidence: &'a Evidence,
+    pub(super) disk_state: &'a DiskState,
     progress: &'a Progress,
     now: Millis,
     checkpoint: Checkpoint,
@@ -67,60 +67,60 @@ pub(super) struct Recovery<'a> {
     /// Units in memory.
     tail_units: usize,
     /// The disk has no room for queues and index: what belongs there stays in memory, so that the store opens and is read.
-    is_crammed: bool,
+    is_out_of_space: bool,
     /// What the group of this log has committed, as far as it is known.
     pub(super) committed: Option<PhysicalOffset>,
     /// The queues hold everything below.
     dispatched: PhysicalOffset,
     /// The first record that was lost.
-    pub(super) damaged: Option<PhysicalOffset>,
+    pub(super) first_lost: Option<PhysicalOffset>,
     /// Numbers that were looked at twice.
-    pub(super) doubts: usize,
+    pub(super) suspect_offsets: usize,
 }
 
 /// How reading the log ended.
-enum Stop {
+enum ScanEnd {
     /// At its end.
-    End { position: PhysicalOffset, newest_time: Option<Millis> },
+    LogEnd { position: PhysicalOffset, newest_time: Option<Millis> },
     /// A queue misses messages that are before the start.
-    Gap(Gap),
+    Gap(QueueGap),
 }
 
 pub(super) fn execute(
     options: Options,
     disk: &Arc<dyn Disk>,
-    evidence: &Evidence,
+    disk_state: &DiskState,
     progress: &Progress,
     now: Millis,
-) -> Result<Outcome, Error> {
-    let shared = Arc::new(Shared::new(options, Arc::clone(disk), evidence.first, evidence.end)?);
+) -> Result<RecoveredStore, Error> {
+    let shared = Arc::new(Shared::new(options, Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
     let committed = shared.options.commits.map(|commits| match commits {
-        Commits::Unknown => PhysicalOffset(0),
-        Commits::InCheckpoint => PhysicalOffset(evidence.checkpoint.confirmed.max(0)),
+        CommitOffsetSource::Unknown => PhysicalOffset(0),
+        CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirmed.max(0)),
     });
     let mut recovery = Recovery {
         shared,
         disk: disk.as_ref(),
-        evidence,
+        disk_state,
         progress,
         now,
-        checkpoint: evidence.checkpoint,
+        checkpoint: disk_state.checkpoint,
         shortened: Vec::new(),
         unsynced_files: Vec::new(),
         unsynced_index: Vec::new(),
         data_ends: BTreeMap::new(),
         tail_units: 0,
-        is_crammed: false,
+        is_out_of_space: false,
         committed,
         dispatched: PhysicalOffset(0),
-        damaged: None,
-        doubts: 0,
+        first_lost: None,
+        suspect_offsets: 0,
     };
-    let plan = plan::plan(evidence);
-    let (end, newest_time) = if plan.empty { recovery.start_empty()? } else { recovery.run(plan)? };
+    let plan = plan::plan(disk_state);
+    let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
     let lost = &recovery.shared.options.store.lost_messages();
-    let lacks_messages = lost_messages::any_from(recovery.disk, lost, PhysicalOffset(evidence.first))?;
-    Ok(Outcome {
+    let has_lost_messages = lost_messages::has_loss_from(recovery.disk, lost, PhysicalOffset(disk_state.log_start))?;
+    Ok(RecoveredStore {
         shared: recovery.shared,
         end,
         dispatched: recovery.dispatched,
@@ -129,9 +129,9 @@ pub(super) fn execute(
         checkpoint: recovery.checkpoint,
         unsynced_files: recovery.unsynced_files,
         unsynced_index: recovery.unsynced_index,
-        damaged: recovery.damaged,
-        lacks_messages,
-        has_lost_power: evidence.power_lost,
+        first_lost: recovery.first_lost,
+        has_lost_messages,
+        has_lost_power: disk_state.power_lost,
     })
 }
 
@@ -149,36 +149,36 @@ impl Recovery<'_> {
                 self.disk.sync_dir(&dir).map_err(Error::io("sync", &dir))?;
             }
         }
-        lost_messages::forget(self.disk, &self.shared.options.store.lost_messages())?;
-        end_offsets::forget(self.disk, &self.shared.options.store.queue_ends())?;
+        lost_messages::remove_file(self.disk, &self.shared.options.store.lost_messages())?;
+        end_offsets::remove_file(self.disk, &self.shared.options.store.queue_ends())?;
         self.lower_checkpoint(PhysicalOffset(0))?;
         durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), PhysicalOffset(0))?;
         Ok((PhysicalOffset(0), Millis(0)))
     }
 
     fn run(&mut self, planned: Plan) -> Result<(PhysicalOffset, Millis), Error> {
-        let (mut plan, mut rebuilding) = (planned, planned.start.0 == self.evidence.first);
+        let (mut plan, mut rebuilding) = (planned, planned.start.0 == self.disk_state.log_start);
         if rebuilding && self.checkpoint.queues_position > plan.start {
             // Somebody has deleted the queues. Until they are on disk again no crash must trust what is there of them.
             self.lower_checkpoint(plan.start)?;
         }
         loop {
             self.load(&plan)?;
-            let is_whole = self.is_whole(&plan);
+            let queues_complete = self.queues_complete(&plan);
             forget_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
             self.shortened.retain(|queue| !queue.is_deleted());
-            let stop = if is_whole { Some(self.read_log(plan.start, rebuilding)?) } else { None };
+            let stop = if queues_complete { Some(self.read_log(plan.start, rebuilding)?) } else { None };
             match stop {
-                Some(Stop::End { position, newest_time }) => {
+                Some(ScanEnd::LogEnd { position, newest_time }) => {
                     self.finish(plan.start, position)?;
                     // Of a group's log the queues may hold less than the log: the checkpoint must not vouch for the rest.
-                    let before = match self.committed {
+                    let checkpoint_time = match self.committed {
                         Some(_) => self.checkpoint.queues_time,
                         None => self.checkpoint.log_time,
                     };
-                    return Ok((position, newest_time.unwrap_or(before)));
+                    return Ok((position, newest_time.unwrap_or(checkpoint_time)));
                 }
-                Some(Stop::Gap(gap)) if rebuilding => {
+                Some(ScanEnd::Gap(gap)) if rebuilding => {
                     return Err(Error::QueueGap {
                         topic: gap.topic,
                         queue: gap.queue.0,
@@ -186,12 +186,12 @@ impl Recovery<'_> {
                         found: gap.found.0,
                     });
                 }
-                Some(Stop::Gap(gap)) => {
+                Some(ScanEnd::Gap(gap)) => {
                     tracing::error!(?gap, "consume queue misses messages, queues are built anew from the log");
                 }
                 None => tracing::error!("consume queues are incomplete, they are built anew from the log"),
             }
-            plan = plan::rebuild(self.evidence);
+            plan = plan::rebuild(self.disk_state);
             rebuilding = true;
             // A crash from here on must not trust the queues again.
             self.lower_checkpoint(plan.start)?;
@@ -200,105 +200,105 @@ impl Recovery<'_> {
 
     /// Loads queues and index below the start of the plan.
     fn load(&mut self, plan: &Plan) -> Result<(), Error> {
-        let first = PhysicalOffset(self.evidence.first);
-        self.shortened = self.shared.queues.load(self.disk, plan.start, first)?;
-        self.shared.queues.told.load(self.disk, &self.shared.queues, first)?;
+        let log_start = PhysicalOffset(self.disk_state.log_start);
+        self.shortened = self.shared.queues.load(self.disk, plan.start, log_start)?;
+        self.shared.queues.ends_file.load(self.disk, &self.shared.queues, log_start)?;
         self.unsynced_files.clear();
         self.tail_units = 0;
         if self.shared.index.is_enabled() {
-            let position = self.evidence.checkpoint.queues_position;
-            let durable = if self.evidence.holds(position) { position.max(plan.start) } else { plan.start };
-            self.unsynced_index = load_index(&self.shared.index, self.disk, self.evidence.crashed, durable)?;
+            let position = self.disk_state.checkpoint.queues_position;
+            let durable = if self.disk_state.contains(position) { position.max(plan.start) } else { plan.start };
+            self.unsynced_index = load_index(&self.shared.index, self.disk, self.disk_state.crashed, durable)?;
         }
         Ok(())
     }
 
-    fn is_whole(&self, plan: &Plan) -> bool {
-        plan.messages.is_none_or(|expected| expected == self.shared.queues.messages())
+    fn queues_complete(&self, plan: &Plan) -> bool {
+        plan.expected_messages.is_none_or(|expected| expected == self.shared.queues.message_count())
     }
 
     /// Reads and dispatches from a position to the end of the log.
-    fn read_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<Stop, Error> {
-        let files_end = PhysicalOffset(self.evidence.end);
+    fn read_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
+        let files_end = PhysicalOffset(self.disk_state.files_end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut records) = (start, None, 0);
-        let (mut window, mut numbers) = (bytes::Bytes::new(), NextNumbers::new());
-        self.progress.scan(files_end - start);
+        let (mut window, mut next_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
+        self.progress.begin_scan(files_end - start);
         // What a group has not committed stays out of the queues, but not what they have lost.
-        let until = self.committed.map_or(files_end, |committed| committed.max(start));
+        let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
-            match record::find(&window, position, crc) {
-                Found::Record(record) if self.may_be_torn(position) && record::lacks_sector(&record) => {
+            match record::parse_at(&window, position, crc) {
+                RecordParseResult::Record(record) if self.may_be_torn(position) && record::has_zero_sector(&record) => {
                     tracing::debug!(%position, "end of the log: a sector was never written");
                     break;
                 }
-                Found::Record(record) if self.is_nameless(&record)? => window = bytes::Bytes::new(),
-                Found::Record(record)
-                    if position >= until && self.judge_uncommitted(&record, &mut numbers)? == Verdict::Mended =>
+                RecordParseResult::Record(record) if self.repair_invalid_topic(&record)? => window = bytes::Bytes::new(),
+                RecordParseResult::Record(record)
+                    if position >= dispatch_until && self.check_uncommitted_offset(&record, &mut next_offsets)? == OffsetCheck::Repaired =>
                 {
                     window = bytes::Bytes::new();
                 }
-                Found::Record(record) => {
-                    if position < until
-                        && let Err(gap) = self.dispatch(&record, Numbering::Recovered)?
+                RecordParseResult::Record(record) => {
+                    if position < dispatch_until
+                        && let Err(gap) = self.dispatch(&record, OffsetSource::Recovered)?
                     {
-                        match self.judge(&record, &gap)? {
-                            Verdict::Mended => {
+                        match self.check_offset(&record, &gap)? {
+                            OffsetCheck::Repaired => {
                                 window = bytes::Bytes::new();
                                 continue;
                             }
-                            Verdict::Right if fill_gaps || gap.found.0 < gap.expected => {
+                            OffsetCheck::Valid if fill_gaps || gap.found.0 < gap.expected => {
                                 // What there is counts, as for a copy.
-                                if let Err(gap) = self.dispatch(&record, Numbering::Followed)? {
-                                    return Ok(Stop::Gap(gap));
+                                if let Err(gap) = self.dispatch(&record, OffsetSource::Replicated)? {
+                                    return Ok(ScanEnd::Gap(gap));
                                 }
                             }
-                            Verdict::Right => return Ok(Stop::Gap(gap)),
+                            OffsetCheck::Valid => return Ok(ScanEnd::Gap(gap)),
                         }
                     }
                     records += 1;
                     let len = record.bytes.len();
                     let next = position + i64::try_from(len).unwrap_or(0);
-                    if position < until {
+                    if position < dispatch_until {
                         self.dispatched = next;
                         newest_time = Some(record.store_timestamp).filter(|time| time.0 > 0).or(newest_time);
                     }
                     position = next;
                     window = window.slice(len..);
                 }
-                Found::Blank => {
+                RecordParseResult::Blank => {
                     self.data_ends.insert(self.shared.log.base_of(position), position + BLANK_SIZE as i64);
                     let next = self.shared.log.file_end(position);
-                    if position < until {
+                    if position < dispatch_until {
                         self.dispatched = next;
                     }
                     position = next;
                     window = bytes::Bytes::new();
                 }
-                Found::Incomplete { needed } => {
-                    self.progress.scanned(position - start, records);
+                RecordParseResult::Incomplete { needed } => {
+                    self.progress.set_scanned(position - start, records);
                     match self.read_window(position, needed)? {
                         Some(more) => window = more,
-                        None if self.goes_on(position)? => window = bytes::Bytes::new(),
+                        None if self.try_repair(position)? => window = bytes::Bytes::new(),
                         None => break,
                     }
                 }
-                Found::Invalid(_) if self.goes_on(position)? => window = bytes::Bytes::new(),
-                Found::Invalid(reason) => {
+                RecordParseResult::Invalid(_) if self.try_repair(position)? => window = bytes::Bytes::new(),
+                RecordParseResult::Invalid(reason) => {
                     tracing::debug!(%position, %reason, "end of the log");
                     break;
                 }
             }
         }
-        self.progress.scanned(position - start, records);
-        Ok(Stop::End { position, newest_time })
+        self.progress.set_scanned(position - start, records);
+        Ok(ScanEnd::LogEnd { position, newest_time })
     }
 
     /// The next bytes; none when the file has fewer than needed.
     fn read_window(&self, position: PhysicalOffset, needed: usize) -> Result<Option<bytes::Bytes>, Error> {
-        let files_end = PhysicalOffset(self.evidence.end);
-        let read = self.shared.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), Patience::MayBlock);
+        let files_end = PhysicalOffset(self.disk_state.files_end);
+        let read = self.shared.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), ReadMode::Blocking);
         match read {
             Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
             Err(ReadError::Failed(error)) => Err(error),
@@ -309,12 +309,12 @@ impl Recovery<'_> {
     fn dispatch(
         &mut self,
         record: &crate::protocol::record::RecordView<'_>,
-        numbering: Numbering,
-    ) -> Result<Result<(), Gap>, Error> {
-        match dispatcher::dispatch(&self.shared, record, numbering, None) {
+        offset_source: OffsetSource,
+    ) -> Result<Result<(), QueueGap>, Error> {
+        match dispatcher::dispatch(&self.shared, record, offset_source, None) {
             Ok(Dispatched::Readable(mut enqueued)) => {
                 for enqueued in enqueued.lite.take().map(|lite| *lite).into_iter().chain([enqueued]) {
-                    self.tail_units = self.tail_units.saturating_add_signed(enqueued.grown);
+                    self.tail_units = self.tail_units.saturating_add_signed(enqueued.tail_growth);
                     self.shortened.extend(enqueued.restarted);
                 }
             }
@@ -322,19 +322,19 @@ impl Recovery<'_> {
             Err(gap) => return Ok(Err(gap)),
         }
         let (topics, units): (Vec<_>, Vec<_>) =
-            dispatcher::forget_gone(&self.shared, record, numbering).into_iter().unzip();
+            dispatcher::remove_deleted_queues(&self.shared, record, offset_source).into_iter().unzip();
         if !topics.is_empty() {
             self.tail_units = self.tail_units.saturating_sub(units.iter().sum());
             self.shortened.retain(|queue| !queue.is_deleted());
             self.unsynced_files.retain(|file| !file.queue.is_deleted());
             job::delete_topics(&self.shared, self.disk, &topics, &mut self.checkpoint)?;
         }
-        if self.is_crammed {
+        if self.is_out_of_space {
             return Ok(Ok(()));
         }
         if self.tail_units >= TAIL_UNITS_MAX {
-            self.write_tails(Some(TailsDue::All))?;
-        } else if self.shared.index.pending() >= index::PENDING_KEYS_MAX {
+            self.write_tails(Some(TailSelection::All))?;
+        } else if self.shared.index.pending_count() >= index::PENDING_KEYS_MAX {
             // A file of the index has room for many times the keys, while forty thousand queues would get a unit or two each.
             self.write_tails(None)?;
         }
@@ -342,18 +342,18 @@ impl Recovery<'_> {
     }
 
     /// Brings memory into the files.
-    fn write_tails(&mut self, queues: Option<TailsDue>) -> Result<(), Error> {
-        let tails = WriteTails { queues, index_name: Some(index_file_name(self.now)), settle: None };
+    fn write_tails(&mut self, queues: Option<TailSelection>) -> Result<(), Error> {
+        let tails = WriteTails { queues, index_name: Some(index_file_name(self.now)), checkpoint_work: None };
         let written = tails.run(&self.shared, self.disk);
         self.unsynced_files.extend(written.files);
         if let Some(index) = written.index {
-            self.unsynced_index.extend(index.touched.iter().copied());
-            self.shared.index.complete(index);
+            self.unsynced_index.extend(index.written_files.iter().copied());
+            self.shared.index.complete_write(index);
         }
         match written.failure {
             Some(error) if error.is_disk_full() => {
                 tracing::warn!(%error, "queues and index stay in memory until the disk has room");
-                self.is_crammed = true;
+                self.is_out_of_space = true;
             }
             Some(error) => return Err(error),
             None if queues.is_some() => self.tail_units = 0,
@@ -365,25 +365,25 @@ impl Recovery<'_> {
     /// Makes the found end the end of everything.
     fn finish(&mut self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         self.progress.enter(Phase::Finishing);
-        self.erase_behind(end)?;
-        if self.evidence.crashed {
+        self.erase_after(end)?;
+        if self.disk_state.crashed {
             // A process crash leaves bytes in the page cache that nobody has synced. Not those that our own checkpoint vouches for: their
             // files keep their dates, by which retention goes.
-            let synced = self.evidence.checkpoint.ours.map(|_| self.evidence.checkpoint.queues_position.min(end));
-            let unsure = synced.map_or(start, |synced| synced.max(start));
-            match self.write_again(unsure, end) {
+            let synced = self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
+            let unsynced_from = synced.map_or(start, |synced| synced.max(start));
+            match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
                 Err(error) if error.is_disk_full() => {
                     tracing::warn!(%error, "the end of the log is synced without being written again")
                 }
                 written => written?,
             }
-            job::sync_log(&self.shared, unsure, end)?;
+            job::sync_log(&self.shared, unsynced_from, end)?;
         }
         self.shared.log.set_written(end);
         self.shared.set_recovered(end, self.dispatched);
         if !self.shortened.is_empty() {
-            self.write_tails(Some(TailsDue::All))?;
+            self.write_tails(Some(TailSelection::All))?;
             self.shortened.sort_by_key(|queue| queue.serial);
             self.shortened.dedup_by_key(|queue| queue.serial);
             for queue in &self.shortened {
@@ -396,7 +396,7 @@ impl Recovery<'_> {
     /// Writes the log's bytes over themselves. After a failed sync the kernel takes pages for clean that never reached the disk; a
     /// broker that ended for that reason starts anew on the same machine, finds them in the page cache, and no sync brings
     /// them to the disk unless they are written once more. Holes are skipped, since filling them would need free space.
-    fn write_again(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
+    fn rewrite_range(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;
         let mut position = start;
         while position < end {
@@ -406,20 +406,20 @@ impl Recovery<'_> {
                 position = log.file_end(position);
                 continue;
             }
-            let bytes = match log.read_up_to(position, data_end, WINDOW_BYTES, Patience::MayBlock) {
+            let bytes = match log.read_up_to(position, data_end, WINDOW_BYTES, ReadMode::Blocking) {
                 Ok(Some(bytes)) if !bytes.is_empty() => bytes,
                 Ok(_) | Err(ReadError::WouldBlock) => break,
                 Err(ReadError::Failed(error)) => return Err(error),
             };
-            let within = (position.0 - base).unsigned_abs();
-            log.open(base)?.write_all_at(within, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
+            let file_offset = (position.0 - base).unsigned_abs();
+            log.open(base)?.write_all_at(file_offset, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
             position = position + i64::try_from(bytes.len()).unwrap_or(0);
         }
         Ok(())
     }
 
     /// Erases what follows the end of the log: first the checkpoint, then the rest of the file, then later files, newest first.
-    fn erase_behind(&mut self, end: PhysicalOffset) -> Result<(), Error> {
+    fn erase_after(&mut self, end: PhysicalOffset) -> Result<(), Error> {
         if self.checkpoint.queues_position > end {
             self.lower_checkpoint(end)?;
         }
@@ -427,17 +427,17 @@ impl Recovery<'_> {
         let log = &self.shared.log;
         let base = log.base_of(end);
         let file_end = base + log.segment_bytes();
-        let later = file_end < self.evidence.end;
-        if end.0 < self.evidence.end && (self.evidence.crashed || later || self.is_used(end)) {
+        let has_later_files = file_end < self.disk_state.files_end;
+        if end.0 < self.disk_state.files_end && (self.disk_state.crashed || has_later_files || self.has_data_after(end)) {
             let path = log.path_of(base);
             let file = log.open(base)?;
-            let within = (end.0 - base).unsigned_abs();
+            let file_offset = (end.0 - base).unsigned_abs();
             let rest = (file_end - end.0).unsigned_abs();
-            file.zero(within, rest).map_err(Error::io("erase the end of", &path))?;
+            file.zero(file_offset, rest).map_err(Error::io("erase the end of", &path))?;
             file.sync().map_err(Error::io("sync", &path))?;
         }
-        if later {
-            let mut newest = self.evidence.end - log.segment_bytes();
+        if has_later_files {
+            let mut newest = self.disk_state.files_end - log.segment_bytes();
             while newest >= file_end {
                 let path = log.path_of(newest);
                 tracing::info!(path = %path.display(), "log file behind the end of the log deleted");
@@ -449,9 +449,9 @@ impl Recovery<'_> {
     }
 
     /// Whether something stands behind the end of the log: it could be taken for a record one day.
-    fn is_used(&self, end: PhysicalOffset) -> bool {
-        let files_end = PhysicalOffset(self.evidence.end);
-        match self.shared.log.read_up_to(end, files_end, 8, Patience::MayBlock) {
+    fn has_data_after(&self, end: PhysicalOffset) -> bool {
+        let files_end = PhysicalOffset(self.disk_state.files_end);
+        match self.shared.log.read_up_to(end, files_end, 8, ReadMode::Blocking) {
             Ok(Some(bytes)) => bytes.iter().any(|byte| *byte != 0),
             _ => true,
         }
@@ -461,15 +461,15 @@ impl Recovery<'_> {
     /// by nothing else until the member has saved that it is in doubt, and this start may fail before.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
-        self.checkpoint = old.lowered(position);
+        self.checkpoint = old.lowered_to(position);
         if self.committed.is_some() {
             self.checkpoint.confirmed = old.confirmed;
         }
         // What a start that failed has written may never have reached the disk.
-        if self.checkpoint == old && !self.evidence.crashed {
+        if self.checkpoint == old && !self.disk_state.crashed {
             return Ok(());
         }
-        self.checkpoint.store(self.disk, &self.shared.options.store.checkpoint())
+        self.checkpoint.save(self.disk, &self.shared.options.store.checkpoint())
     }
 }
 
@@ -481,7 +481,7 @@ fn forget_deleted_topics(
     start: PhysicalOffset,
     checkpoint: &mut Checkpoint,
 ) -> Result<(), Error> {
-    let topics = shared.deletions.since(start);
+    let topics = shared.deleted_topics.deleted_since(start);
     if topics.is_empty() {
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub(super) fn load_index(
         file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
         let mut header = Header::from_bytes(&bytes);
         if crashed && files.is_empty() {
-            header = cut(index, file.as_ref(), header, durable).map_err(Error::io("cut back", &path))?;
+            header = truncate_file(index, file.as_ref(), header, durable).map_err(Error::io("cut back", &path))?;
             changed.push(name);
         }
         if header.count <= 1 {
@@ -62,7 +62,7 @@ pub(super) fn load_index(
 
 /// Cuts the files of a running store back: keys of records at or behind `end` go. Returns the files that were changed and
 /// those that were deleted.
-pub(in crate::store) fn cut_index(
+pub(in crate::store) fn truncate_index(
     index: &Index,
     disk: &dyn Disk,
     end: PhysicalOffset,
@@ -72,7 +72,7 @@ pub(in crate::store) fn cut_index(
     while let Some(last) = files.pop_if(|last| last.header.end_physical >= end.0) {
         let path = index.path_of(last.name);
         let file = index.open(last.name, false)?;
-        let header = cut(index, file.as_ref(), last.header, end).map_err(Error::io("cut back", &path))?;
+        let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("cut back", &path))?;
         if header.count > 1 {
             changed.push(last.name);
             files.push(IndexFile { header, ..last });
@@ -84,7 +84,7 @@ pub(in crate::store) fn cut_index(
     if !deleted.is_empty() {
         disk.sync_dir(index.dir()).map_err(Error::io("sync", index.dir()))?;
     }
-    index.cut_back(files, end);
+    index.truncate(files, end);
     Ok((changed, deleted))
 }
 
@@ -95,14 +95,14 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
 }
 
 /// Keeps the items of records before `durable` and builds the slots anew.
-fn cut(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> std::io::Result<Header> {
+fn truncate_file(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_of_slot = vec![0i32; index.slots() as usize];
     let mut header = Header { used_slots: 0, count: 1, ..old };
     let mut last = old.begin_physical;
     'items: while header.count < index.items_max() {
-        let wanted = ITEMS_PER_READ.min(index.items_max() - header.count);
-        let mut bytes = vec![0; usize::try_from(wanted).unwrap_or(0) * Item::BYTES];
-        file.read_exact_at(index.item_at(header.count), &mut bytes)?;
+        let batch_items = ITEMS_PER_READ.min(index.items_max() - header.count);
+        let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
+        file.read_exact_at(index.item_offset(header.count), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
             let in_order = item.physical >= last && item.physical < durable.0;
@@ -120,13 +120,13 @@ fn cut(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> 
         }
     }
     if header.count > 1 {
-        let slots = newest_of_slot.iter().flat_map(|number| number.to_be_bytes());
-        let head: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
-        write_slots(file, &head)?;
+        let slots = newest_of_slot.iter().flat_map(|item_index| item_index.to_be_bytes());
+        let header_and_slots: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
+        write_slots(file, &header_and_slots)?;
         file.write_all_at(0, &header.to_bytes())?;
         // Items of an earlier life would be taken for good ones once the log has grown past what they point to. The next settle
         // makes this durable before the checkpoint moves.
-        let rest = index.item_at(header.count);
+        let rest = index.item_offset(header.count);
         file.zero(rest, index.file_bytes() - rest)?;
     }
     Ok(header)
@@ -134,19 +134,19 @@ fn cut(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> 
 
 /// Writes the slots, which follow the header in `head`. Sectors that are zero and stay zero are skipped: they may be
 /// holes, and the broker has to start on a full disk.
-fn write_slots(file: &dyn File, head: &[u8]) -> std::io::Result<()> {
+fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
-    let mut old = vec![0; head.len()];
+    let mut old = vec![0; header_and_slots.len()];
     file.read_exact_at(0, &mut old)?;
     let is_zero = |sector: &[u8]| *sector == ZEROS[..sector.len()];
-    let sectors = old.chunks(SECTOR_BYTES).zip(head.chunks(SECTOR_BYTES));
+    let sectors = old.chunks(SECTOR_BYTES).zip(header_and_slots.chunks(SECTOR_BYTES));
     let has_data: Vec<bool> = sectors.map(|(old, new)| !is_zero(old) || !is_zero(new)).collect();
     let mut start = 0;
     for run in has_data.chunk_by(|one, next| one == next) {
-        let end = head.len().min(start + run.len() * SECTOR_BYTES);
+        let end = header_and_slots.len().min(start + run.len() * SECTOR_BYTES);
         if run[0] {
             let from = start.max(Header::BYTES);
-            file.write_all_at(from as u64, &head[from..end])?;
+            file.write_all_at(from as u64, &header_and_slots[from..end])?;
         }
         start = end;
     }

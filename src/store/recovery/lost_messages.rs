@@ -12,16 +12,16 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
 /// Of a disk that loses more than this, the rest needs no list.
-const NOTED_MAX: usize = 1_000;
+const POSITIONS_MAX: usize = 1_000;
 
 /// Notes a message, durably.
-pub(crate) fn note(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
-    let mut noted = read(disk, path)?;
-    if noted.len() >= NOTED_MAX || !noted.insert(position) {
+pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<(), Error> {
+    let mut positions = read(disk, path)?;
+    if positions.len() >= POSITIONS_MAX || !positions.insert(position) {
         return Ok(());
     }
     let mut text = String::new();
-    for position in noted {
+    for position in positions {
         // Writing to a string does not fail.
         let _infallible = writeln!(text, "{position}");
     }
@@ -29,12 +29,12 @@ pub(crate) fn note(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Re
 }
 
 /// Whether one of them would still be in a log that begins at `first`.
-pub(super) fn any_from(disk: &dyn Disk, path: &Path, first: PhysicalOffset) -> Result<bool, Error> {
-    Ok(read(disk, path)?.range(first..).next().is_some())
+pub(super) fn has_loss_from(disk: &dyn Disk, path: &Path, log_start: PhysicalOffset) -> Result<bool, Error> {
+    Ok(read(disk, path)?.range(log_start..).next().is_some())
 }
 
 /// The log begins anew, with what others have.
-pub(crate) fn forget(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }
 

@@ -19,8 +19,8 @@ mod plan;
 mod repair;
 mod scan;
 
-pub(super) use execute::Outcome;
-pub(super) use index::cut_index;
+pub(super) use execute::RecoveredStore;
+pub(super) use index::truncate_index;
 pub use missing_log::check_log;
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::owner::claim;
 use super::options::Options;
-use super::replica::quarantine::{forget_unfinished, give_way};
+use super::replica::quarantine::{remove_unfinished, quarantine_and_resync};
 use super::retention::disk_limits::PendingWork;
 use super::retention::reserve;
 use super::store::Store;
@@ -90,14 +90,14 @@ impl Progress {
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
-    fn scan(&self, total: i64) {
+    fn begin_scan(&self, total: i64) {
         self.enter(Phase::Scanning);
         self.bytes_done.store(0, Ordering::Relaxed);
         self.records.store(0, Ordering::Relaxed);
         self.bytes_total.store(total.unsigned_abs(), Ordering::Relaxed);
     }
 
-    fn scanned(&self, bytes: i64, records: u64) {
+    fn set_scanned(&self, bytes: i64, records: u64) {
         self.bytes_done.store(bytes.unsigned_abs(), Ordering::Relaxed);
         self.records.store(records, Ordering::Relaxed);
     }
@@ -110,47 +110,47 @@ impl Store {
     /// The directory is locked or another broker's, a file has a wrong length or is missing, or a call of the file system failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         // A start that has failed can always be repeated.
-        reserve::with_room(disk.as_ref(), &options.store.reserve(), || Store::try_open(&options, &disk, now, progress))
+        reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || Store::try_open(&options, &disk, now, progress))
     }
 
     fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         progress.enter(Phase::Loading);
         let store = &options.store;
-        if let Some(folder) = give_way(store, disk.as_ref(), now.wall)? {
-            tracing::warn!(folder = %folder.display(), "gives way to another copy: all it had is set aside, and it begins empty");
-        } else if !options.copies_anew {
+        if let Some(quarantine_dir) = quarantine_and_resync(store, disk.as_ref(), now.wall)? {
+            tracing::warn!(folder = %quarantine_dir.display(), "gives way to another copy: all it had is set aside, and it begins empty");
+        } else if !options.is_resyncing {
             check_log(disk.as_ref(), store)?;
         }
         for dir in [&store.root, &store.commit_log, &store.consume_queue()] {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
         let lock = lock(options, disk.as_ref())?;
-        forget_unfinished(disk.as_ref(), &store.root);
-        if let Some((owner, fresh)) = &options.owner {
-            claim(disk.as_ref(), store, owner, *fresh)?;
+        remove_unfinished(disk.as_ref(), &store.root);
+        if let Some((owner, new_copy_id)) = &options.owner {
+            claim(disk.as_ref(), store, owner, *new_copy_id)?;
         }
         let device = disk.device(&store.commit_log).map_err(Error::io("look at", &store.commit_log))?;
-        let evidence = scan::scan(options, disk)?;
-        let mark = || reserve::with_room(disk.as_ref(), &store.reserve(), || mark_running(options, disk.as_ref()));
-        if !evidence.crashed {
-            mark()?;
+        let disk_state = scan::scan(options, disk)?;
+        let write_abort = || reserve::retry_with_reserve(disk.as_ref(), &store.reserve(), || write_abort_file(options, disk.as_ref()));
+        if !disk_state.crashed {
+            write_abort()?;
         }
-        let recovered = execute::execute(options.clone(), disk, &evidence, progress, now.wall)?;
+        let recovered = execute::execute(options.clone(), disk, &disk_state, progress, now.wall)?;
         // The mark that was left behind says whether the power went with it: a start that fails before this must not make the next one forget that.
-        if evidence.crashed {
-            match mark() {
+        if disk_state.crashed {
+            match write_abort() {
                 // The old one is as good.
                 Err(error) if error.is_disk_full() => {}
-                marked => marked?,
+                result => result?,
             }
         }
-        super::timers::cut_back(&recovered.shared, disk.as_ref(), recovered.end)?;
+        super::timers::truncate(&recovered.shared, disk.as_ref(), recovered.end)?;
         let mut opened = Store::new(recovered, device, lock, now.steady);
         Tombstones::load(&opened.view())?;
         progress.enter(Phase::Done);
         // All that came due while the broker was down would otherwise be written before the first survey has ended.
         if let Ok(space) = disk.space(&store.commit_log) {
-            opened.limit_bytes(opened.log_disk(space, opened.written()).limits(PendingWork::Waits));
+            opened.set_byte_limits(opened.log_disk(space, opened.written()).limits(PendingWork::Waits));
         }
         Ok(opened)
     }
@@ -168,20 +168,20 @@ fn lock(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error>
     const ROOT: &str = "storePathRootDir";
     let store = &options.store;
     let mut locks = vec![disk.lock(&store.lock()).map_err(Error::lock(&store.lock(), ROOT))?];
-    for (key, folder) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
-        locks.push(disk.lock_folder(folder).map_err(Error::lock(folder, key))?);
+    for (key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
+        locks.push(disk.lock_dir(dir).map_err(Error::lock(dir, key))?);
     }
     Ok(Box::new(Locks { _locks: locks }))
 }
 
 /// Java's mark of a running broker: a file `abort` with the process id. Ours says in a second line since when the machine runs.
-fn mark_running(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
+fn write_abort_file(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
     let path = options.store.abort();
-    let mut mark = std::process::id().to_string();
-    if let Some(run) = disk.machine_run() {
-        mark = format!("{mark}\n{run}");
+    let mut content = std::process::id().to_string();
+    if let Some(boot_id) = disk.boot_id() {
+        content = format!("{content}\n{boot_id}");
     }
-    disk.replace(&path, mark.as_bytes(), None).map_err(Error::io("write", &path))
+    disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
 }
 
 /// Whether the machine went down with the broker that has left its mark. Nobody knows it of Java's, which counts like Java does:
@@ -191,8 +191,8 @@ fn has_lost_power(options: &Options, disk: &dyn Disk) -> Result<bool, Error> {
     if !disk.exists(&path) {
         return Ok(false);
     }
-    let mark = disk.read(&path).map_err(Error::io("read", &path))?;
-    let mark = String::from_utf8_lossy(&mark);
-    let run = mark.split_once('\n').map(|(_, run)| run);
-    Ok(run.is_some_and(|run| disk.machine_run().is_some_and(|now| now != run)))
+    let content = disk.read(&path).map_err(Error::io("read", &path))?;
+    let content = String::from_utf8_lossy(&content);
+    let boot_id = content.split_once('\n').map(|(_, boot_id)| boot_id);
+    Ok(boot_id.is_some_and(|boot_id| disk.boot_id().is_some_and(|current_boot_id| current_boot_id != boot_id)))
 }

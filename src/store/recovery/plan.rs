@@ -5,7 +5,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// What the scan found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Evidence {
+pub(super) struct DiskState {
     /// The file `abort` was there.
     pub(super) crashed: bool,
     /// The machine went down with it: what was not synced may be lost in part.
@@ -13,9 +13,9 @@ pub(super) struct Evidence {
     /// All before it was durable then.
     pub(super) durable: PhysicalOffset,
     /// Start of the oldest log file.
-    pub(super) first: i64,
+    pub(super) log_start: i64,
     /// End of the newest; equal to `first` when there is none.
-    pub(super) end: i64,
+    pub(super) files_end: i64,
     /// Length of each.
     pub(super) segment_bytes: i64,
     pub(super) checkpoint: Checkpoint,
@@ -29,10 +29,10 @@ pub(super) struct Evidence {
     pub(super) has_queues: bool,
 }
 
-impl Evidence {
+impl DiskState {
     /// Whether a position lies in the log files; their end counts.
-    pub(super) fn holds(&self, position: PhysicalOffset) -> bool {
-        self.first <= position.0 && position.0 <= self.end
+    pub(super) fn contains(&self, position: PhysicalOffset) -> bool {
+        self.log_start <= position.0 && position.0 <= self.files_end
     }
 }
 
@@ -53,73 +53,73 @@ pub(super) struct Plan {
     /// The log is read from here, and units that point at or behind it are taken from there.
     pub(super) start: PhysicalOffset,
     /// What all queues together must hold below `start`; a queue's folder may have been lost.
-    pub(super) messages: Option<i64>,
+    pub(super) expected_messages: Option<i64>,
     /// There is no log: queues and index point nowhere and go.
-    pub(super) empty: bool,
+    pub(super) is_log_empty: bool,
 }
 
 /// Chooses the newest position below which all queues are known to be whole.
 ///
 /// Java goes back to the start of a file, because it has to find the first record there. A position that is known to be a
 /// record's start saves reading up to a gibibyte again.
-pub(super) fn plan(evidence: &Evidence) -> Plan {
-    let position = evidence.checkpoint.queues_position;
-    let from = |start: i64| Plan { start: PhysicalOffset(start), messages: None, empty: false };
-    if evidence.first == evidence.end {
-        return Plan { empty: true, ..from(evidence.first) };
+pub(super) fn plan(disk_state: &DiskState) -> Plan {
+    let position = disk_state.checkpoint.queues_position;
+    let from = |start: i64| Plan { start: PhysicalOffset(start), expected_messages: None, is_log_empty: false };
+    if disk_state.log_start == disk_state.files_end {
+        return Plan { is_log_empty: true, ..from(disk_state.log_start) };
     }
-    if !evidence.has_queues {
-        return from(evidence.first);
+    if !disk_state.has_queues {
+        return from(disk_state.log_start);
     }
-    match (evidence.at_checkpoint, evidence.checkpoint.ours) {
+    match (disk_state.at_checkpoint, disk_state.checkpoint.extension) {
         // Our own mark says that the position is the start of a record or the end of the log.
         (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(ours)) => {
-            Plan { messages: ours.messages, ..from(position.0) }
+            Plan { expected_messages: ours.message_count, ..from(position.0) }
         }
         (AtCheckpoint::Record, None) => from(position.0),
-        (AtCheckpoint::Unknown, None) => from(segment_before(evidence, position)),
-        (AtCheckpoint::Outside, _) => match evidence.newest_unit {
-            Some(newest) => from(segment_before(evidence, newest + 1)),
-            None => from(by_time(evidence)),
+        (AtCheckpoint::Unknown, None) => from(segment_before(disk_state, position)),
+        (AtCheckpoint::Outside, _) => match disk_state.newest_unit {
+            Some(newest) => from(segment_before(disk_state, newest + 1)),
+            None => from(segment_by_time(disk_state)),
         },
     }
 }
 
 /// Everything from the oldest file on.
-pub(super) fn rebuild(evidence: &Evidence) -> Plan {
-    Plan { start: PhysicalOffset(evidence.first), messages: None, empty: false }
+pub(super) fn rebuild(disk_state: &DiskState) -> Plan {
+    Plan { start: PhysicalOffset(disk_state.log_start), expected_messages: None, is_log_empty: false }
 }
 
 /// The file that holds the byte before a position.
-fn segment_before(evidence: &Evidence, position: PhysicalOffset) -> i64 {
-    let before = (position.0 - 1).max(evidence.first);
-    before - before.rem_euclid(evidence.segment_bytes)
+fn segment_before(disk_state: &DiskState, position: PhysicalOffset) -> i64 {
+    let before = (position.0 - 1).max(disk_state.log_start);
+    before - before.rem_euclid(disk_state.segment_bytes)
 }
 
 /// Java before 5.5 knows only times: the newest file that begins with a message whose queue entry is flushed.
-fn by_time(evidence: &Evidence) -> i64 {
-    let flushed = evidence.checkpoint.queues_time;
+fn segment_by_time(disk_state: &DiskState) -> i64 {
+    let flushed = disk_state.checkpoint.queues_time;
     let old_enough = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= flushed);
-    let newest = evidence.segment_times.iter().rev().find(old_enough);
-    newest.map_or(evidence.first, |(base, _)| *base)
+    let newest = disk_state.segment_times.iter().rev().find(old_enough);
+    newest.map_or(disk_state.log_start, |(base, _)| *base)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::recovery::checkpoint::Ours;
+    use crate::store::recovery::checkpoint::CheckpointExtension;
 
     /// Three files of 100 bytes, the oldest of which starts at 100.
-    fn evidence(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> Evidence {
+    fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);
-        let ours = messages.map(|messages| Ours { messages: Some(messages) });
-        let checkpoint = Checkpoint { queues_position, ours, queues_time: Millis(50), ..Checkpoint::default() };
-        Evidence {
+        let ours = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });
+        let checkpoint = Checkpoint { queues_position, extension: ours, queues_time: Millis(50), ..Checkpoint::default() };
+        DiskState {
             crashed: true,
             power_lost: false,
             durable: queues_position,
-            first: 100,
-            end: 400,
+            log_start: 100,
+            files_end: 400,
             segment_bytes: 100,
             checkpoint,
             at_checkpoint,
@@ -129,36 +129,36 @@ mod tests {
         }
     }
 
-    fn check(evidence: &Evidence, start: i64, messages: Option<i64>) {
-        assert_eq!(plan(evidence), Plan { start: PhysicalOffset(start), messages, empty: false }, "{evidence:?}");
+    fn check(disk_state: &DiskState, start: i64, messages: Option<i64>) {
+        assert_eq!(plan(disk_state), Plan { start: PhysicalOffset(start), expected_messages, is_log_empty: false }, "{disk_state:?}");
     }
 
     #[test]
-    fn a_position_that_is_a_record_or_carries_our_mark_is_exact() {
-        check(&evidence(250, None, AtCheckpoint::Record), 250, None);
-        check(&evidence(250, Some(7), AtCheckpoint::Record), 250, Some(7));
-        check(&evidence(250, Some(7), AtCheckpoint::Unknown), 250, Some(7));
+    fn starts_at_the_checkpoint_if_it_is_a_record_or_has_the_extension() {
+        check(&disk_state(250, None, AtCheckpoint::Record), 250, None);
+        check(&disk_state(250, Some(7), AtCheckpoint::Record), 250, Some(7));
+        check(&disk_state(250, Some(7), AtCheckpoint::Unknown), 250, Some(7));
     }
 
     #[test]
-    fn any_other_position_means_its_file() {
-        check(&evidence(250, None, AtCheckpoint::Unknown), 200, None);
-        check(&evidence(200, None, AtCheckpoint::Unknown), 100, None);
-        check(&evidence(400, None, AtCheckpoint::Unknown), 300, None);
-        check(&evidence(100, None, AtCheckpoint::Unknown), 100, None);
+    fn starts_at_the_file_start_for_any_other_position() {
+        check(&disk_state(250, None, AtCheckpoint::Unknown), 200, None);
+        check(&disk_state(200, None, AtCheckpoint::Unknown), 100, None);
+        check(&disk_state(400, None, AtCheckpoint::Unknown), 300, None);
+        check(&disk_state(100, None, AtCheckpoint::Unknown), 100, None);
     }
 
     #[test]
-    fn without_a_position_the_time_decides() {
-        check(&evidence(0, None, AtCheckpoint::Outside), 200, None);
-        let mut torn = evidence(0, None, AtCheckpoint::Outside);
+    fn starts_by_store_time_without_a_position() {
+        check(&disk_state(0, None, AtCheckpoint::Outside), 200, None);
+        let mut torn = disk_state(0, None, AtCheckpoint::Outside);
         torn.segment_times = vec![(100, Some(Millis(60))), (200, None), (300, None)];
         check(&torn, 100, None);
     }
 
     #[test]
-    fn after_a_clean_stop_the_queues_themselves_say_how_far_they_are() {
-        let mut clean = evidence(0, None, AtCheckpoint::Outside);
+    fn starts_from_the_newest_queue_entry_after_a_graceful_shutdown() {
+        let mut clean = disk_state(0, None, AtCheckpoint::Outside);
         clean.newest_unit = Some(PhysicalOffset(300));
         check(&clean, 300, None);
         clean.newest_unit = Some(PhysicalOffset(299));
@@ -166,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn without_queues_everything_is_read_again() {
-        let bare = Evidence { has_queues: false, ..evidence(250, Some(7), AtCheckpoint::Record) };
-        check(&bare, 100, None);
+    fn replays_the_whole_log_without_queues() {
+        let without_queues = DiskState { has_queues: false, ..disk_state(250, Some(7), AtCheckpoint::Record) };
+        check(&without_queues, 100, None);
     }
 
     #[test]
-    fn without_a_log_there_is_nothing() {
-        let empty = Evidence { first: 0, end: 0, ..evidence(250, None, AtCheckpoint::Outside) };
-        assert_eq!(plan(&empty), Plan { start: PhysicalOffset(0), messages: None, empty: true });
+    fn the_plan_is_empty_without_a_log() {
+        let empty = DiskState { log_start: 0, files_end: 0, ..disk_state(250, None, AtCheckpoint::Outside) };
+        assert_eq!(plan(&empty), Plan { start: PhysicalOffset(0), expected_messages: None, is_log_empty: true });
     }
 }

@@ -6,30 +6,30 @@ use super::super::error::Error;
 use super::super::options::Options;
 use super::super::shared::Shared;
 use super::checkpoint::Checkpoint;
-use super::plan::{AtCheckpoint, Evidence};
+use super::plan::{AtCheckpoint, DiskState};
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
 use crate::store::commit_log::durable_offset;
-use crate::store::commit_log::record::{self, Found};
+use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::files::layout;
 use crate::store::read::view::store_time_of;
 
 /// Bytes that hold the fixed part of any record.
-const HEAD_BYTES: usize = 91;
+const HEADER_BYTES: usize = 91;
 
-pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Evidence, Error> {
+pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;
     let segments = segments(options, disk)?;
     let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
     let queues = disk.list(&store.consume_queue()).map_err(Error::io("list", &store.consume_queue()))?;
-    let mut evidence = Evidence {
+    let mut disk_state = DiskState {
         crashed: disk.exists(&store.abort()),
         power_lost: super::has_lost_power(options, disk)?,
         durable: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_position),
-        first: segments.first().copied().unwrap_or(0),
-        end: segments.last().map_or(0, |last| last + options.segment_bytes()),
+        log_start: segments.first().copied().unwrap_or(0),
+        files_end: segments.last().map_or(0, |last| last + options.segment_bytes()),
         segment_bytes: options.segment_bytes(),
         at_checkpoint: AtCheckpoint::Outside,
         segment_times: Vec::new(),
@@ -38,17 +38,17 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Evi
         checkpoint,
     };
     let position = checkpoint.queues_position;
-    if position.0 > 0 && evidence.holds(position) {
-        evidence.at_checkpoint = at_checkpoint(options, disk, position)?;
-    } else if !evidence.crashed && evidence.has_queues {
-        evidence.newest_unit = newest_unit(options, shared_disk, evidence.first)?;
+    if position.0 > 0 && disk_state.contains(position) {
+        disk_state.at_checkpoint = at_checkpoint(options, disk, position)?;
+    } else if !disk_state.crashed && disk_state.has_queues {
+        disk_state.newest_unit = newest_unit(options, shared_disk, disk_state.log_start)?;
     } else {
         for base in segments {
-            let head = head(options, disk, PhysicalOffset(base))?;
-            evidence.segment_times.push((base, store_time_of(&head)));
+            let header = read_header(options, disk, PhysicalOffset(base))?;
+            disk_state.segment_times.push((base, store_time_of(&header)));
         }
     }
-    Ok(evidence)
+    Ok(disk_state)
 }
 
 /// Starts of the log files, which must be one unbroken row of files of the configured length.
@@ -82,35 +82,35 @@ fn segments(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, Error> {
 }
 
 /// The newest position in any queue.
-fn newest_unit(options: &Options, disk: &Arc<dyn Disk>, first: i64) -> Result<Option<PhysicalOffset>, Error> {
-    let shared = Shared::new(options.clone(), Arc::clone(disk), first, first)?;
-    shared.queues.load(disk.as_ref(), PhysicalOffset(i64::MAX), PhysicalOffset(first))?;
+fn newest_unit(options: &Options, disk: &Arc<dyn Disk>, log_start: i64) -> Result<Option<PhysicalOffset>, Error> {
+    let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
+    shared.queues.load(disk.as_ref(), PhysicalOffset(i64::MAX), PhysicalOffset(log_start))?;
     shared.queues.newest_physical()
 }
 
 /// What stands where the checkpoint points to.
 fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<AtCheckpoint, Error> {
-    let head = head(options, disk, position)?;
-    Ok(match record::find(&head, position, BodyCrc::Trust) {
-        Found::Record(_) | Found::Blank => AtCheckpoint::Record,
+    let header = read_header(options, disk, position)?;
+    Ok(match record::parse_at(&header, position, BodyCrc::Trust) {
+        RecordParseResult::Record(_) | RecordParseResult::Blank => AtCheckpoint::Record,
         // The head alone is enough to see that the record knows its place.
-        Found::Incomplete { .. } if head.get(28..36) == Some(&position.0.to_be_bytes()[..]) => AtCheckpoint::Record,
+        RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => AtCheckpoint::Record,
         _ => AtCheckpoint::Unknown,
     })
 }
 
 /// The first bytes from a position on, within its file; fewer at the end of it.
-fn head(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<Vec<u8>, Error> {
+fn read_header(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<Vec<u8>, Error> {
     let segment = options.segment_bytes();
-    let within = position.0.rem_euclid(segment);
-    let base = position.0 - within;
+    let file_offset = position.0.rem_euclid(segment);
+    let base = position.0 - file_offset;
     let path = options.store.commit_log.join(layout::offset_name(base));
     if !disk.exists(&path) {
         return Ok(Vec::new());
     }
     let file = disk.open(&path, OpenMode::Existing).map_err(Error::io("open", &path))?;
-    let len = usize::try_from(segment - within).unwrap_or(HEAD_BYTES).min(HEAD_BYTES);
+    let len = usize::try_from(segment - file_offset).unwrap_or(HEADER_BYTES).min(HEADER_BYTES);
     let mut bytes = vec![0; len];
-    file.read_exact_at(within.unsigned_abs(), &mut bytes).map_err(Error::io("read", &path))?;
+    file.read_exact_at(file_offset.unsigned_abs(), &mut bytes).map_err(Error::io("read", &path))?;
     Ok(bytes)
 }

@@ -17,29 +17,29 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::protocol::record::{BLANK_SIZE, BodyCrc, RecordError, RecordHead};
+use crate::protocol::record::{BLANK_SIZE, BodyCrc, RecordError, RecordHeader};
 use crate::store::commit_log::append::Chunk;
-use crate::store::commit_log::record::{self, Found};
+use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::READ_BYTES_MAX;
 use crate::store::error::AppendError;
-use crate::store::recovery::corruption::Gap;
+use crate::store::recovery::corruption::CorruptRegion;
 use crate::store::role::{Promotion, Role};
 use crate::store::store::Store;
 
 /// Whole records, or the blank that ends a file, to be written at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Piece {
+pub(crate) struct ReplicatedChunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
     /// The log goes on in the next file.
     pub(crate) ends_file: bool,
     /// One of its records lacks a sector.
-    pub(crate) lacks_sector: bool,
+    pub(crate) has_zero_sector: bool,
 }
 
 /// Frames become pieces.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct ReplicaStream {
     segment_bytes: i64,
     crc: BodyCrc,
     /// End of the last piece.
@@ -48,21 +48,21 @@ pub(crate) struct Stream {
     partial: BytesMut,
     received: PhysicalOffset,
     /// A blank was received; the rest of its file has no meaning and is not kept. In a new file it is zeros on both sides.
-    in_filler: bool,
+    in_padding: bool,
     /// What was refused last, and why.
-    refused: Option<(PhysicalOffset, String)>,
+    last_rejection: Option<(PhysicalOffset, String)>,
     /// The master's log is damaged from `end` on.
-    gap: Option<Gap>,
+    corrupt_region: Option<CorruptRegion>,
     /// One of the records that were looked at last lacks a sector.
-    lacks_sector: bool,
+    has_zero_sector: bool,
 }
 
-impl Stream {
+impl ReplicaStream {
     /// A stream that goes on at the end of the log.
-    pub(crate) fn new(end: PhysicalOffset, segment_bytes: i64, crc: BodyCrc) -> Stream {
+    pub(crate) fn new(end: PhysicalOffset, segment_bytes: i64, crc: BodyCrc) -> ReplicaStream {
         let partial = BytesMut::new();
-        let (refused, gap) = (None, None);
-        Stream { segment_bytes, crc, end, partial, received: end, in_filler: false, refused, gap, lacks_sector: false }
+        let (last_rejection, gap) = (None, None);
+        ReplicaStream { segment_bytes, crc, end, partial, received: end, in_padding: false, last_rejection, corrupt_region: gap, has_zero_sector: false }
     }
 
     pub(crate) fn received(&self) -> PhysicalOffset {
@@ -71,66 +71,66 @@ impl Stream {
 
     /// Forgets what is not whole, and goes on at `end`.
     pub(crate) fn restart(&mut self, end: PhysicalOffset) {
-        let refused = self.refused.take();
-        *self = Stream { refused, ..Stream::new(end, self.segment_bytes, self.crc) };
+        let last_rejection = self.last_rejection.take();
+        *self = ReplicaStream { last_rejection, ..ReplicaStream::new(end, self.segment_bytes, self.crc) };
     }
 
-    /// The next piece of the bytes that go on at [`Stream::received`]; none when all of them are taken.
-    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<Piece>, AppendError> {
-        if self.gap.is_none() {
-            match self.next_whole(bytes) {
-                Err(AppendError::Damaged { position, reason }) => {
-                    let refused = self.refused.replace((position, reason.clone()));
-                    if refused.is_none_or(|(at, why)| (at, &why) != (position, &reason)) {
-                        return Err(AppendError::Damaged { position, reason });
+    /// The next piece of the bytes that go on at [`ReplicaStream::received`]; none when all of them are taken.
+    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
+        if self.corrupt_region.is_none() {
+            match self.next_complete(bytes) {
+                Err(AppendError::Corrupt { position, reason }) => {
+                    let last_rejection = self.last_rejection.replace((position, reason.clone()));
+                    if last_rejection.is_none_or(|(at, previous_reason)| (at, &previous_reason) != (position, &reason)) {
+                        return Err(AppendError::Corrupt { position, reason });
                     }
-                    self.gap = Some(Gap::default());
+                    self.corrupt_region = Some(CorruptRegion::default());
                 }
                 next => return next,
             }
         }
-        Ok(self.next_mended(bytes))
+        Ok(self.next_repaired(bytes))
     }
 
     /// Gathers bytes until it is known how far the damage goes.
-    fn next_mended(&mut self, bytes: &mut Bytes) -> Option<Piece> {
+    fn next_repaired(&mut self, bytes: &mut Bytes) -> Option<ReplicatedChunk> {
         let (end, file_end) = (self.end, self.file_end());
         let taken = bytes.split_to(bytes.len().min(usize::try_from(file_end - self.received).unwrap_or(0)));
         self.partial.extend_from_slice(&taken);
         self.received = self.received + i64::try_from(taken.len()).unwrap_or(0);
-        let mended = self.gap.get_or_insert_default().mend(&self.partial, end, file_end)?;
-        self.gap = None;
-        let (position, is_whole) = (end, mended.is_whole);
-        tracing::error!(%position, is_whole, "the master's log is damaged here, the copy goes on behind it");
-        if mended.ends_file {
+        let repaired = self.corrupt_region.get_or_insert_default().repair(&self.partial, end, file_end)?;
+        self.corrupt_region = None;
+        let (position, is_lossless) = (end, repaired.is_lossless);
+        tracing::error!(%position, is_lossless, "the master's log is damaged here, the copy goes on behind it");
+        if repaired.ends_file {
             self.partial.clear();
-            return Some(Piece { ends_file: true, ..self.piece(mended.bytes.into()) });
+            return Some(ReplicatedChunk { ends_file: true, ..self.take_chunk(repaired.bytes.into()) });
         }
         // What follows is looked at as if it had just come.
-        let rest = self.partial.split_off(mended.bytes.len());
+        let rest = self.partial.split_off(repaired.bytes.len());
         self.partial.clear();
-        self.received = end + i64::try_from(mended.bytes.len()).unwrap_or(0);
+        self.received = end + i64::try_from(repaired.bytes.len()).unwrap_or(0);
         *bytes = if bytes.is_empty() { rest.freeze() } else { [&rest[..], &bytes[..]].concat().into() };
-        Some(self.piece(mended.bytes.into()))
+        Some(self.take_chunk(repaired.bytes.into()))
     }
 
-    fn next_whole(&mut self, bytes: &mut Bytes) -> Result<Option<Piece>, AppendError> {
+    fn next_complete(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         loop {
-            if self.in_filler {
+            if self.in_padding {
                 let skipped = (self.file_end() - self.received).min(i64::try_from(bytes.len()).unwrap_or(i64::MAX));
                 bytes.advance(usize::try_from(skipped).unwrap_or(0));
                 self.received = self.received + skipped;
                 return Ok((self.received == self.file_end()).then(|| self.take_blank()));
             }
             if self.partial.is_empty() {
-                let whole = self.whole_records(bytes)?;
-                if whole > 0 {
-                    self.received = self.end + i64::try_from(whole).unwrap_or(0);
-                    return Ok(Some(self.piece(bytes.split_to(whole))));
+                let complete = self.complete_records_len(bytes)?;
+                if complete > 0 {
+                    self.received = self.end + i64::try_from(complete).unwrap_or(0);
+                    return Ok(Some(self.take_chunk(bytes.split_to(complete))));
                 }
             }
-            let missing = self.needed()? - self.partial.len();
-            if self.in_filler {
+            let missing = self.bytes_needed()? - self.partial.len();
+            if self.in_padding {
                 continue;
             }
             let more = bytes.split_to(missing.min(bytes.len()));
@@ -142,77 +142,77 @@ impl Stream {
             if self.partial.len() > BLANK_SIZE {
                 let record = self.partial.split().freeze();
                 self.partial = BytesMut::new();
-                let whole = self.whole_records(&record);
-                if !matches!(whole, Ok(1..)) {
+                let complete = self.complete_records_len(&record);
+                if !matches!(complete, Ok(1..)) {
                     self.partial = BytesMut::from(&record[..]);
                 }
-                return match whole? {
-                    0 => Err(self.damage("its size says less than its parts")),
-                    _ => Ok(Some(self.piece(record))),
+                return match complete? {
+                    0 => Err(self.corruption_error("its size says less than its parts")),
+                    _ => Ok(Some(self.take_chunk(record))),
                 };
             }
         }
     }
 
     fn file_end(&self) -> PhysicalOffset {
-        let within = self.end.0.rem_euclid(self.segment_bytes);
-        self.end + (self.segment_bytes - within)
+        let file_offset = self.end.0.rem_euclid(self.segment_bytes);
+        self.end + (self.segment_bytes - file_offset)
     }
 
-    fn piece(&mut self, bytes: Bytes) -> Piece {
+    fn take_chunk(&mut self, bytes: Bytes) -> ReplicatedChunk {
         let start = self.end;
         self.end = self.received;
-        let lacks_sector = std::mem::take(&mut self.lacks_sector);
-        Piece { start, bytes, ends_file: false, lacks_sector }
+        let has_zero_sector = std::mem::take(&mut self.has_zero_sector);
+        ReplicatedChunk { start, bytes, ends_file: false, has_zero_sector }
     }
 
-    fn take_blank(&mut self) -> Piece {
-        self.in_filler = false;
+    fn take_blank(&mut self) -> ReplicatedChunk {
+        self.in_padding = false;
         let bytes = self.partial.split().freeze();
-        Piece { ends_file: true, ..self.piece(bytes) }
+        ReplicatedChunk { ends_file: true, ..self.take_chunk(bytes) }
     }
 
     /// Bytes of the whole records at the start of `bytes`, which stand at the end of the log.
-    fn whole_records(&mut self, bytes: &[u8]) -> Result<usize, AppendError> {
-        let bytes = &bytes[..bytes.len().min(self.room())];
-        let mut whole = 0;
+    fn complete_records_len(&mut self, bytes: &[u8]) -> Result<usize, AppendError> {
+        let bytes = &bytes[..bytes.len().min(self.remaining_in_file())];
+        let mut complete = 0;
         loop {
-            let position = self.end + i64::try_from(whole).unwrap_or(0);
-            match record::find(&bytes[whole..], position, self.crc) {
-                Found::Record(record) => {
-                    whole += record.bytes.len();
-                    self.lacks_sector |= record::lacks_sector(&record);
+            let position = self.end + i64::try_from(complete).unwrap_or(0);
+            match record::parse_at(&bytes[complete..], position, self.crc) {
+                RecordParseResult::Record(record) => {
+                    complete += record.bytes.len();
+                    self.has_zero_sector |= record::has_zero_sector(&record);
                 }
                 // Reported when it is the first one: those before it are good.
-                Found::Invalid(reason) if whole == 0 => return Err(self.damage(&reason.to_string())),
-                Found::Invalid(_) | Found::Blank | Found::Incomplete { .. } => return Ok(whole),
+                RecordParseResult::Invalid(reason) if complete == 0 => return Err(self.corruption_error(&reason.to_string())),
+                RecordParseResult::Invalid(_) | RecordParseResult::Blank | RecordParseResult::Incomplete { .. } => return Ok(complete),
             }
         }
     }
 
     /// Bytes from the end of the log to the end of its file.
-    fn room(&self) -> usize {
+    fn remaining_in_file(&self) -> usize {
         usize::try_from(self.file_end() - self.end).unwrap_or(0)
     }
 
     /// Bytes that the part must have for the next step: those of a head, then those of the record.
-    fn needed(&mut self) -> Result<usize, AppendError> {
-        let room = self.room();
-        match RecordHead::parse(&self.partial) {
-            Err(RecordError::NeedMore { needed, .. }) if needed <= room => Ok(needed),
-            Ok(head) if head.total_size <= room.min(READ_BYTES_MAX) => Ok(head.total_size),
+    fn bytes_needed(&mut self) -> Result<usize, AppendError> {
+        let remaining_in_file = self.remaining_in_file();
+        match RecordHeader::parse(&self.partial) {
+            Err(RecordError::NeedMore { needed, .. }) if needed <= remaining_in_file => Ok(needed),
+            Ok(header) if header.total_size <= remaining_in_file.min(READ_BYTES_MAX) => Ok(header.total_size),
             Err(RecordError::Blank { .. }) => {
-                self.in_filler = true;
+                self.in_padding = true;
                 Ok(BLANK_SIZE)
             }
-            Err(RecordError::NeedMore { .. }) => Err(self.damage("its file ends without a blank")),
-            Ok(_) => Err(self.damage("it goes beyond the end of its file")),
-            Err(reason) => Err(self.damage(&reason.to_string())),
+            Err(RecordError::NeedMore { .. }) => Err(self.corruption_error("its file ends without a blank")),
+            Ok(_) => Err(self.corruption_error("it goes beyond the end of its file")),
+            Err(reason) => Err(self.corruption_error(&reason.to_string())),
         }
     }
 
-    fn damage(&self, reason: &str) -> AppendError {
-        AppendError::Damaged { position: self.end, reason: reason.to_owned() }
+    fn corruption_error(&self, reason: &str) -> AppendError {
+        AppendError::Corrupt { position: self.end, reason: reason.to_owned() }
     }
 }
 
@@ -236,27 +236,27 @@ impl Store {
     ///
     /// # Errors
     /// Nothing, or only some of the whole records at the beginning of `bytes`, was written: go on at [`Store::written`].
-    /// After [`AppendError::Damaged`] too; the store is as good as before.
+    /// After [`AppendError::Corrupt`] too; the store is as good as before.
     pub fn append_raw(
         &mut self,
         at: PhysicalOffset,
         mut bytes: Bytes,
         now: Millis,
     ) -> Result<PhysicalOffset, AppendError> {
-        if let Some(refusal) = self.raw_refusal() {
+        if let Some(refusal) = self.check_raw_append() {
             return Err(refusal);
         }
-        self.arrive(at)?;
+        self.seek_to(at)?;
         let outcome = loop {
             let Role::Following { stream, .. } = &mut self.role else { break Err(AppendError::NotFollowing) };
-            match stream.next(&mut bytes).map(|piece| piece.ok_or(stream.received())) {
-                Ok(Ok(piece)) => {
-                    if let Err(error) = self.write_piece(piece, now) {
+            match stream.next(&mut bytes).map(|chunk| chunk.ok_or(stream.received())) {
+                Ok(Ok(chunk)) => {
+                    if let Err(error) = self.write_chunk(chunk, now) {
                         break Err(error);
                     }
                 }
                 Ok(Err(received)) => break Ok(received),
-                Err(damage) => break Err(damage),
+                Err(corruption) => break Err(corruption),
             }
         };
         if outcome.is_err() {
@@ -265,26 +265,26 @@ impl Store {
         outcome
     }
 
-    fn raw_refusal(&self) -> Option<AppendError> {
+    fn check_raw_append(&self) -> Option<AppendError> {
         match self.role {
-            Role::Following { promotion: Promotion::Unwanted, .. } if self.is_cutting() => Some(AppendError::Changing),
-            Role::Following { promotion: Promotion::Unwanted, .. } => self.refusal().or_else(|| {
+            Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => Some(AppendError::Busy),
+            Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
                 // The leader's bytes bring the copies and deliveries that retention waits for.
-                let is_admitted = self.written() < self.admission.bytes.pending_until;
-                self.admission.disk_full.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
+                let is_admitted = self.written() < self.admission.byte_limits.pending_until;
+                self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),
             Role::Following { .. } | Role::Leading { .. } => Some(AppendError::NotFollowing),
         }
     }
 
     /// Checks where bytes are to go, and prepares the log for them.
-    fn arrive(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
+    fn seek_to(&mut self, at: PhysicalOffset) -> Result<(), AppendError> {
         let (written, received) = (self.written(), self.received());
         if at == received {
             return Ok(());
         }
         if at != written {
-            if written != self.shared.log.first() || at < written {
+            if written != self.shared.log.start() || at < written {
                 return Err(AppendError::NotAtEnd { at, end: received });
             }
             self.begin_at(at)?;
@@ -299,14 +299,14 @@ impl Store {
         if at.0.rem_euclid(segment_bytes) != 0 {
             return Err(AppendError::NotFileStart { at, segment_bytes });
         }
-        if self.upkeep.creating_segment.is_some() {
-            return Err(AppendError::Changing);
+        if self.maintenance.creating_segment.is_some() {
+            return Err(AppendError::Busy);
         }
         if let Err(error) = self.writer.begin_at(at) {
-            return Err(self.write_failed(&error));
+            return Err(self.on_write_failed(&error));
         }
         self.flush.begin_at(at);
-        self.follow.begin_at(at);
+        self.reput.begin_at(at);
         self.shared.set_recovered(at, at);
         Ok(())
     }
@@ -318,15 +318,15 @@ impl Store {
         }
     }
 
-    fn write_piece(&mut self, piece: Piece, now: Millis) -> Result<(), AppendError> {
-        if let Err(error) = self.writer.append_piece(&piece) {
-            return Err(self.write_failed(&error));
+    fn write_chunk(&mut self, chunk: ReplicatedChunk, now: Millis) -> Result<(), AppendError> {
+        if let Err(error) = self.writer.append_replicated(&chunk) {
+            return Err(self.on_write_failed(&error));
         }
-        self.found_room();
-        self.follow.keep(Chunk::new(piece.start, piece.bytes));
-        self.flush.appended(self.writer.end());
-        self.flush.doubt(piece.lacks_sector.then(|| self.writer.end()));
-        self.note_newest(now);
+        self.on_write_succeeded();
+        self.reput.buffer_chunk(Chunk::new(chunk.start, chunk.bytes));
+        self.flush.on_appended(self.writer.end());
+        self.flush.note_zero_sector(chunk.has_zero_sector.then(|| self.writer.end()));
+        self.update_newest_time(now);
         Ok(())
     }
 }
@@ -363,35 +363,35 @@ mod tests {
     }
 
     /// Two files and a record; `filler` stands behind the blanks, and the first file ends with just the blank.
-    fn log(filler: u8) -> Vec<u8> {
+    fn log(padding: u8) -> Vec<u8> {
         let mut log = vec![0; SEGMENT];
         let push = |log: &mut Vec<u8>, body| log.extend(record(log.len(), body));
-        let bare = record(0, 0).len();
+        let empty_record_len = record(0, 0).len();
         push(&mut log, 100);
-        push(&mut log, SEGMENT - BLANK_SIZE - 2 * bare - 100);
+        push(&mut log, SEGMENT - BLANK_SIZE - 2 * empty_record_len - 100);
         log.extend(blank(BLANK_SIZE as i32));
         push(&mut log, 300);
         push(&mut log, 10);
         log.extend(blank((3 * SEGMENT - log.len()) as i32));
-        log.resize(3 * SEGMENT, filler);
+        log.resize(3 * SEGMENT, padding);
         push(&mut log, 0);
         log.split_off(SEGMENT)
     }
 
-    fn stream() -> Stream {
-        Stream::new(START, SEGMENT as i64, BodyCrc::Check)
+    fn stream() -> ReplicaStream {
+        ReplicaStream::new(START, SEGMENT as i64, BodyCrc::Check)
     }
 
     /// Gives a stream the log in frames of these lengths, over and over, and returns what it would write.
-    fn copy(log: &[u8], frames: &[usize]) -> (Vec<u8>, Stream) {
+    fn copy(log: &[u8], frames: &[usize]) -> (Vec<u8>, ReplicaStream) {
         let (mut stream, mut copied, mut rest) = (stream(), Vec::new(), log);
         for len in frames.iter().cycle() {
             let (frame, later) = rest.split_at(*len.min(&rest.len()));
             let mut frame = Bytes::copy_from_slice(frame);
-            while let Some(piece) = stream.next(&mut frame).unwrap() {
-                assert_eq!(piece.start, START + copied.len() as i64);
-                copied.extend_from_slice(&piece.bytes);
-                if piece.ends_file {
+            while let Some(chunk) = stream.next(&mut frame).unwrap() {
+                assert_eq!(chunk.start, START + copied.len() as i64);
+                copied.extend_from_slice(&chunk.bytes);
+                if chunk.ends_file {
                     copied.resize(copied.len().next_multiple_of(SEGMENT), 0);
                 }
             }
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_is_the_log_however_it_is_cut() {
+    fn the_replica_equals_the_log_for_any_frame_size() {
         let log = log(0);
         for frame in 1..log.len() + 1 {
             assert_eq!(copy(&log, &[frame]).0, log, "frames of {frame}");
@@ -419,43 +419,43 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_record_waits() {
+    fn a_partial_record_is_buffered() {
         let log = log(0);
         let first = record(SEGMENT, 100);
-        for cut in 1..first.len() {
-            let (copied, stream) = copy(&log[..cut], &[cut]);
-            assert_eq!((copied.len(), stream.partial.len()), (0, cut));
+        for split_at in 1..first.len() {
+            let (copied, stream) = copy(&log[..split_at], &[split_at]);
+            assert_eq!((copied.len(), stream.partial.len()), (0, split_at));
         }
         let (copied, stream) = copy(&log[..first.len() + 9], &[SEGMENT]);
         assert_eq!((copied, stream.partial.len()), (first, 9));
     }
 
-    fn check_damage(bytes: &[u8], position: i64, reason: &str) {
+    fn check_corruption(bytes: &[u8], position: i64, reason: &str) {
         for frame in [bytes.len(), 1] {
             let mut stream = stream();
-            let damage = bytes.chunks(frame).find_map(|frame| {
+            let corruption = bytes.chunks(frame).find_map(|frame| {
                 let mut frame = Bytes::copy_from_slice(frame);
                 std::iter::from_fn(|| stream.next(&mut frame).transpose()).find_map(Result::err)
             });
-            let expected = AppendError::Damaged { position: PhysicalOffset(position), reason: reason.to_owned() };
-            assert_eq!(damage, Some(expected), "frames of {frame}");
+            let expected = AppendError::Corrupt { position: PhysicalOffset(position), reason: reason.to_owned() };
+            assert_eq!(corruption, Some(expected), "frames of {frame}");
         }
     }
 
     #[test]
-    fn what_is_no_record_of_its_position_is_refused() {
-        let whole = record(SEGMENT, 100);
-        let next = whole.len() as i64 + START.0;
-        let behind = |bytes: &[u8]| [&whole, bytes].concat();
-        check_damage(&behind(&[0; 8]), next, "magic 0x00000000 is none of a record");
-        check_damage(&behind(&whole), next, "it is the record of position 1024");
-        let mut flipped = whole.clone();
+    fn invalid_and_misplaced_records_are_rejected() {
+        let complete = record(SEGMENT, 100);
+        let next = complete.len() as i64 + START.0;
+        let after_first = |bytes: &[u8]| [&complete, bytes].concat();
+        check_corruption(&after_first(&[0; 8]), next, "magic 0x00000000 is none of a record");
+        check_corruption(&after_first(&complete), next, "it is the record of position 1024");
+        let mut flipped = complete.clone();
         flipped[100] ^= 1;
-        let text = RecordError::BadCrc { stored: record_crc(&whole), computed: record_crc(&flipped) }.to_string();
-        check_damage(&flipped, START.0, &text);
-        check_damage(&record(SEGMENT, SEGMENT), START.0, "it goes beyond the end of its file");
+        let text = RecordError::BadCrc { stored: record_crc(&complete), computed: record_crc(&flipped) }.to_string();
+        check_corruption(&flipped, START.0, &text);
+        check_corruption(&record(SEGMENT, SEGMENT), START.0, "it goes beyond the end of its file");
         let full = record(SEGMENT, SEGMENT - record(0, 0).len() - 4);
-        check_damage(&[&full[..], &[0; 8]].concat(), START.0 + full.len() as i64, "its file ends without a blank");
+        check_corruption(&[&full[..], &[0; 8]].concat(), START.0 + full.len() as i64, "its file ends without a blank");
     }
 
     fn record_crc(record: &[u8]) -> u32 {

@@ -15,68 +15,68 @@ use std::path::{Path, PathBuf};
 use crate::config::StoreOptions;
 use crate::env::{Disk, OpenMode, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::owner;
 use crate::store::shared::Shared;
 
 /// The folder of all that one store has set aside.
-const FOLDER: &str = "set-aside";
+const DIR_NAME: &str = "set-aside";
 /// In it, what is being copied. It gets its name when it is whole.
-const UNFINISHED: &str = "unfinished";
+const UNFINISHED_DIR_NAME: &str = "unfinished";
 /// So many are kept; nothing more is given up before somebody has looked at them and removed some.
-const KEPT_MAX: usize = 16;
+const QUARANTINED_LOGS_MAX: usize = 16;
 /// The log is copied in pieces of this many bytes.
-const PIECE_BYTES: usize = 1 << 20;
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
 /// The folder for what lies behind `from`.
-pub(crate) fn folder(root: &Path, from: PhysicalOffset, now: Millis) -> PathBuf {
-    root.join(FOLDER).join(format!("{}-from-{from}", local_timestamp(now.0)))
+pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, now: Millis) -> PathBuf {
+    root.join(DIR_NAME).join(format!("{}-from-{from}", local_timestamp(now.0)))
 }
 
 /// Removes what a crash left of a copy. What cannot be removed now is in the way of the next copy, which says so.
-pub(crate) fn forget_unfinished(disk: &dyn Disk, root: &Path) {
-    let _told_later = disk.remove_dir(&root.join(FOLDER).join(UNFINISHED));
+pub(crate) fn remove_unfinished(disk: &dyn Disk, root: &Path) {
+    let _reported_by_next_copy = disk.remove_dir(&root.join(DIR_NAME).join(UNFINISHED_DIR_NAME));
 }
 
 /// Copies the files that hold the log from `from` on, durably. Nobody writes to the log meanwhile. A copy that fails leaves nothing: it is tried again
 /// every second, and the room is needed.
-pub(crate) fn keep(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, folder: &Path) -> Result<(), Error> {
-    let above = folder.parent().unwrap_or(folder);
-    let unfinished = above.join(UNFINISHED);
+pub(crate) fn quarantine_tail(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
+    let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
+    let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
-    let kept = disk.list(above).map_err(Error::io("list", above))?.len();
-    if kept >= KEPT_MAX {
-        return Err(Error::SetAsideFull { path: above.to_owned(), kept });
+    let kept = disk.list(parent).map_err(Error::io("list", parent))?.len();
+    if kept >= QUARANTINED_LOGS_MAX {
+        return Err(Error::QuarantineFull { path: parent.to_owned(), kept });
     }
-    find_room(shared, disk, from, above)?;
-    let copied = copy(shared, disk, from, &unfinished).and_then(|()| {
-        disk.rename(&unfinished, folder).map_err(Error::io("rename", &unfinished))?;
-        let folders = [Some(above), above.parent()];
-        folders.into_iter().flatten().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
+    check_free_space(shared, disk, from, parent)?;
+    let copied = copy_log_files(shared, disk, from, &unfinished).and_then(|()| {
+        disk.rename(&unfinished, quarantine_dir).map_err(Error::io("rename", &unfinished))?;
+        let dirs = [Some(parent), parent.parent()];
+        dirs.into_iter().flatten().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
     });
     if copied.is_err() {
-        let _told_next_time = disk.remove_dir(&unfinished);
+        let _reported_by_next_copy = disk.remove_dir(&unfinished);
     }
     copied
 }
 
 /// Whether a copy has room, before it takes any from others on the same disk.
-fn find_room(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, above: &Path) -> Result<(), Error> {
+fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, parent: &Path) -> Result<(), Error> {
     let (log, root) = (&shared.log, &shared.options.store.root);
-    let needed = log.written() - PhysicalOffset(log.base_of(from)).max(log.first());
+    let needed = log.written() - PhysicalOffset(log.base_of(from)).max(log.start());
     let available = disk.space(root).map_err(Error::io("measure", root))?.available;
     if available >= needed.unsigned_abs() {
         return Ok(());
     }
     let reason = io::Error::new(io::ErrorKind::StorageFull, format!("its disk has no room for {needed} bytes"));
-    Err(Error::io("copy the end of the log to", above)(reason))
+    Err(Error::io("copy the end of the log to", parent)(reason))
 }
 
-fn copy(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, folder: &Path) -> Result<(), Error> {
+fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
     let log = &shared.log;
-    let target = folder.join("commitlog");
+    let target = quarantine_dir.join("commitlog");
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();
     let mut base = log.base_of(from);
@@ -84,86 +84,86 @@ fn copy(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, folder: &Path) -
         let path = target.join(layout::offset_name(base));
         let len = log.segment_bytes().unsigned_abs();
         let file = disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?;
-        let mut position = PhysicalOffset(base).max(log.first());
+        let mut position = PhysicalOffset(base).max(log.start());
         while position < end && position.0 < base + log.segment_bytes() {
-            let piece = match log.read_up_to(position, end, PIECE_BYTES, Patience::MayBlock) {
-                Ok(piece) => piece.unwrap_or_default(),
+            let chunk = match log.read_up_to(position, end, COPY_CHUNK_BYTES, ReadMode::Blocking) {
+                Ok(chunk) => chunk.unwrap_or_default(),
                 Err(ReadError::Failed(error)) => return Err(error),
                 Err(ReadError::WouldBlock) => continue,
             };
-            if piece.is_empty() {
+            if chunk.is_empty() {
                 break;
             }
-            let within = (position.0 - base).unsigned_abs();
-            file.write_all_at(within, &piece).map_err(Error::io("write", &path))?;
-            position = position + i64::try_from(piece.len()).unwrap_or(0);
+            let file_offset = (position.0 - base).unsigned_abs();
+            file.write_all_at(file_offset, &chunk).map_err(Error::io("write", &path))?;
+            position = position + i64::try_from(chunk.len()).unwrap_or(0);
         }
         file.sync().map_err(Error::io("sync", &path))?;
         base += log.segment_bytes();
     }
-    [&target, folder].into_iter().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
+    [&target, quarantine_dir].into_iter().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
 }
 
 /// An operator has said that another copy counts (`give-way`): all that is in the store goes into a folder of its own, and the store begins
 /// empty. Returns the folder. A crash on the way is gone on from at the next start.
-pub(crate) fn give_way(options: &StoreOptions, disk: &dyn Disk, now: Millis) -> Result<Option<PathBuf>, Error> {
-    let (root, log, mark, lock) = (&options.root, &options.commit_log, options.give_way(), options.lock());
-    if !disk.exists(&mark) {
+pub(crate) fn quarantine_and_resync(options: &StoreOptions, disk: &dyn Disk, now: Millis) -> Result<Option<PathBuf>, Error> {
+    let (root, log, marker, lock) = (&options.root, &options.commit_log, options.resync_marker(), options.lock());
+    if !disk.exists(&marker) {
         return Ok(None);
     }
-    let _alone = disk.lock(&lock).map_err(Error::lock(&lock, "storePathRootDir"))?;
+    let _root_lock = disk.lock(&lock).map_err(Error::lock(&lock, "storePathRootDir"))?;
     disk.create_dir(log).map_err(Error::io("create", log))?;
     // Another root may lead to it.
-    let _log_alone = disk.lock_folder(log).map_err(Error::lock(log, "storePathCommitLog"))?;
-    let folder = root.join(FOLDER).join(format!("{}-whole", local_timestamp(now.0)));
-    disk.create_dir(&folder).map_err(Error::io("create", &folder))?;
-    let stays = [lock, mark.clone(), root.join(FOLDER), options.slaves_file(), owner::folder(root)];
+    let _log_lock = disk.lock_dir(log).map_err(Error::lock(log, "storePathCommitLog"))?;
+    let quarantine_dir = root.join(DIR_NAME).join(format!("{}-whole", local_timestamp(now.0)));
+    disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
+    let kept_paths = [lock, marker.clone(), root.join(DIR_NAME), options.slaves_file(), owner::marker_dir(root)];
     let entries = disk.list(root).map_err(Error::io("list", root))?;
     let paths = entries.iter().map(|entry| root.join(&entry.name));
-    for path in paths.filter(|path| !stays.contains(path) && !log.starts_with(path)) {
-        let to = folder.join(path.file_name().unwrap_or_default());
-        let elsewhere = io::ErrorKind::CrossesDevices;
-        match if is_link(disk, root, &path) { Err(elsewhere.into()) } else { disk.rename(&path, &to) } {
+    for path in paths.filter(|path| !kept_paths.contains(path) && !log.starts_with(path)) {
+        let to = quarantine_dir.join(path.file_name().unwrap_or_default());
+        let cross_device = io::ErrorKind::CrossesDevices;
+        match if is_link(disk, root, &path) { Err(cross_device.into()) } else { disk.rename(&path, &to) } {
             // Of a folder that is a disk of its own, or a link to one, only the content goes: what comes next belongs there too.
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => {
-                empty(disk, &path, &to)?;
+                move_files(disk, &path, &to)?;
             }
             moved => moved.map_err(Error::io("move to set-aside", &path))?,
         }
     }
-    empty(disk, log, &folder.join("commitlog"))?;
-    for dir in [&folder, &root.join(FOLDER), root] {
+    move_files(disk, log, &quarantine_dir.join("commitlog"))?;
+    for dir in [&quarantine_dir, &root.join(DIR_NAME), root] {
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
-    disk.remove(&mark).map_err(Error::io("remove", &mark))?;
+    disk.remove(&marker).map_err(Error::io("remove", &marker))?;
     disk.sync_dir(root).map_err(Error::io("sync", root))?;
-    Ok(Some(folder))
+    Ok(Some(quarantine_dir))
 }
 
 /// Whether a name in the root leads to a folder that is in another one.
 fn is_link(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
-    let place = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
-    place(&path.join("..")).is_some_and(|above| Some(above) != place(root))
+    let file_id = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
+    file_id(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != file_id(root))
 }
 
 /// Moves the files of a folder that stays. Those that cannot leave its disk go to a folder in it. Queues are folders, and are deleted when the store
 /// is opened without a log.
-fn empty(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
-    let within = from.join(FOLDER).join(to.parent().and_then(Path::file_name).unwrap_or_default());
+fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
+    let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();
     disk.create_dir(&to).map_err(Error::io("create", &to))?;
     let entries = disk.list(from).map_err(Error::io("list", from))?;
     for entry in entries.iter().filter(|entry| !entry.is_dir) {
         let path = from.join(&entry.name);
         let mut moved = disk.rename(&path, &to.join(&entry.name));
-        if to != within && moved.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
-            disk.create_dir(&within).map_err(Error::io("create", &within))?;
-            tracing::warn!(from = %from.display(), folder = %within.display(), "is on a disk of its own: what was in it is set aside there");
-            to.clone_from(&within);
+        if to != same_disk_dir && moved.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
+            disk.create_dir(&same_disk_dir).map_err(Error::io("create", &same_disk_dir))?;
+            tracing::warn!(from = %from.display(), folder = %same_disk_dir.display(), "is on a disk of its own: what was in it is set aside there");
+            to.clone_from(&same_disk_dir);
             moved = disk.rename(&path, &to.join(&entry.name));
         }
         moved.map_err(Error::io("move to set-aside", &path))?;
     }
-    let folders = [Some(to.as_path()), to.parent(), Some(from)];
-    folders.into_iter().flatten().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
+    let dirs = [Some(to.as_path()), to.parent(), Some(from)];
+    dirs.into_iter().flatten().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
 }

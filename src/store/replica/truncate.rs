@@ -20,45 +20,45 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
 use crate::store::commit_log::durable_offset;
 use crate::store::commit_log::iter::walk;
-use crate::store::commit_log::record::{self, Found};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::record::{self, RecordParseResult};
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::queue::Queue;
 use crate::store::error::{AppendError, Error, ReadError};
 use crate::store::files::layout;
 use crate::store::job::Work;
 use crate::store::read::view::store_time_of;
-use crate::store::recovery::checkpoint::{Checkpoint, Ours};
-use crate::store::recovery::cut_index;
+use crate::store::recovery::checkpoint::{Checkpoint, CheckpointExtension};
+use crate::store::recovery::truncate_index;
 use crate::store::shared::Shared;
 use crate::store::store::{Event, Store};
 use crate::store::timers;
 
 /// Store time and whatever comes before it: both hosts may be IPv6.
-const RECORD_HEAD_BYTES: usize = 76;
+const RECORD_HEADER_BYTES: usize = 76;
 
 /// A cut that is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Truncation {
     /// It waits for the jobs that run; what goes is kept in the folder first, if there is one.
-    Wanted {
+    Requested {
         to: PhysicalOffset,
-        aside: Option<PathBuf>,
+        quarantine_dir: Option<PathBuf>,
     },
     /// What goes is being copied.
-    Keeping {
+    Quarantining {
         to: PhysicalOffset,
     },
     Running,
 }
 
 /// What a cut did.
-pub(crate) struct CutDone {
+pub(crate) struct TruncationResult {
     /// The log ends here.
     pub(crate) end: PhysicalOffset,
     /// The checkpoint that is on disk.
     pub(crate) checkpoint: Checkpoint,
     /// Units that have left memory.
-    pub(crate) units: usize,
+    pub(crate) dropped_units: usize,
     /// Index files that were shortened and are not synced.
     pub(crate) index_changed: Vec<u64>,
     pub(crate) index_deleted: Vec<u64>,
@@ -66,89 +66,89 @@ pub(crate) struct CutDone {
 
 impl Store {
     /// Cuts the end of a copy back to `to`, or to the start of the record that holds `to`: records, their places in queues
-    /// and their keys are gone, durably. A job does it, after those that run; [`Event::CutBack`] says where the log ends.
+    /// and their keys are gone, durably. A job does it, after those that run; [`Event::Truncated`] says where the log ends.
     /// Until then no bytes are taken and nothing is dispatched.
     ///
     /// # Errors
     /// The store does not follow a master, has failed or is stopping, another cut is not done, `to` is not in the log, or a group has
     /// committed what would go.
-    pub fn cut_back(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
-        self.cut(to, None)
+    pub fn truncate(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
+        self.request_truncation(to, None)
     }
 
-    /// As [`Store::cut_back`], after what goes was copied to a folder of its own, which is returned. [`Event::NotSetAside`] when that did
+    /// As [`Store::truncate`], after what goes was copied to a folder of its own, which is returned. [`Event::QuarantineFailed`] when that did
     /// not work: the log is as it was then.
     ///
     /// # Errors
-    /// As [`Store::cut_back`].
-    pub fn set_aside(&mut self, to: PhysicalOffset, now: Millis) -> Result<PathBuf, AppendError> {
-        let folder = quarantine::folder(&self.shared.options.store.root, to, now);
-        self.cut(to, Some(folder.clone()))?;
-        Ok(folder)
+    /// As [`Store::truncate`].
+    pub fn quarantine_and_truncate(&mut self, to: PhysicalOffset, now: Millis) -> Result<PathBuf, AppendError> {
+        let dir = quarantine::quarantine_dir(&self.shared.options.store.root, to, now);
+        self.request_truncation(to, Some(dir.clone()))?;
+        Ok(dir)
     }
 
-    fn cut(&mut self, to: PhysicalOffset, aside: Option<PathBuf>) -> Result<(), AppendError> {
+    fn request_truncation(&mut self, to: PhysicalOffset, quarantine_dir: Option<PathBuf>) -> Result<(), AppendError> {
         if let Some(reason) = self.poisoned() {
             return Err(AppendError::Poisoned(reason.to_owned()));
         }
         if self.is_leading() {
             return Err(AppendError::NotFollowing);
         }
-        if self.is_cutting() {
-            return Err(AppendError::Changing);
+        if self.is_truncating() {
+            return Err(AppendError::Busy);
         }
-        let (first, end) = (self.shared.log.first(), self.written());
+        let (first, end) = (self.shared.log.start(), self.written());
         if to < first || to > end {
-            return Err(AppendError::CutOutside { to, first, end });
+            return Err(AppendError::TruncateOutOfRange { to, first, end });
         }
         let committed = self.committed();
         if to < committed && !self.shared.options.revocable_commits {
-            return Err(AppendError::CutCommitted { to, committed });
+            return Err(AppendError::TruncateBelowCommitted { to, committed });
         }
         self.restart_stream();
-        self.cut = Some(Cut::Wanted { to, aside });
+        self.truncation = Some(Truncation::Requested { to, quarantine_dir });
         Ok(())
     }
 
-    pub(crate) fn is_cutting(&self) -> bool {
-        self.cut.is_some()
+    pub(crate) fn is_truncating(&self) -> bool {
+        self.truncation.is_some()
     }
 
     /// The cut, once it is alone; no other job starts before it is done.
-    pub(in crate::store) fn cut_work(&mut self) -> Option<Work> {
-        if !self.is_quiet() {
+    pub(in crate::store) fn truncation_work(&mut self) -> Option<Work> {
+        if !self.is_idle() {
             return None;
         }
-        let Some(Cut::Wanted { to, aside }) = &mut self.cut else { return None };
+        let Some(Truncation::Requested { to, quarantine_dir }) = &mut self.truncation else { return None };
         let to = *to;
-        if let Some(folder) = aside.take() {
-            self.cut = Some(Cut::Keeping { to });
-            return Some(Work::SetAside { from: to, folder });
+        if let Some(dir) = quarantine_dir.take() {
+            self.truncation = Some(Truncation::Quarantining { to });
+            return Some(Work::Quarantine { from: to, dir });
         }
-        self.cut = Some(Cut::Running);
-        Some(Work::CutBack { to, checkpoint: self.upkeep.checkpoint() })
+        self.truncation = Some(Truncation::Running);
+        Some(Work::Truncate { to, checkpoint: self.maintenance.checkpoint() })
     }
 
     /// What goes was copied, or could not be: then it stays.
-    pub(crate) fn kept_aside(&mut self, result: Result<(), Error>, events: &mut Vec<Event>) {
-        let Some(Cut::Keeping { to }) = self.cut else { return };
-        self.cut = result.is_ok().then_some(Cut::Wanted { to, aside: None });
-        events.extend(result.err().map(Event::NotSetAside));
+    pub(crate) fn on_quarantined(&mut self, result: Result<(), Error>, events: &mut Vec<Event>) {
+        let Some(Truncation::Quarantining { to }) = self.truncation else { return };
+        self.truncation = result.is_ok().then_some(Truncation::Requested { to, quarantine_dir: None });
+        events.extend(result.err().map(Event::QuarantineFailed));
     }
 
     /// The store times of the first record at `from` or behind it, and of the newest one; none when there is no such record. One that cannot be
     /// read counts as old, since nobody knows what would go. Blocks.
     #[must_use]
-    pub fn times_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
+    pub fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
         let (log, end) = (&self.shared.log, self.written());
         // Retention may have deleted what stood there.
-        let mut position = from.max(log.first());
+        let mut position = from.max(log.start());
         while position < end {
-            let head = log.read_up_to(position, end, RECORD_HEAD_BYTES, Patience::MayBlock).ok().flatten();
-            let head = head.unwrap_or_default();
-            if !matches!(record::find(&head, position, BodyCrc::Trust), Found::Blank) {
-                let first = store_time_of(&head).unwrap_or(Millis(0));
-                return Some((first, self.follow.newest_time().max(first)));
+            let header = log.read_up_to(position, end, RECORD_HEADER_BYTES, ReadMode::Blocking).ok().flatten();
+            let header = header.unwrap_or_default();
+            if !matches!(record::parse_at(&header, position, BodyCrc::Trust), RecordParseResult::Blank) {
+                let first = store_time_of(&header).unwrap_or(Millis(0));
+                return Some((first, self.reput.newest_time().max(first)));
             }
             position = log.file_end(position);
         }
@@ -156,65 +156,65 @@ impl Store {
     }
 
     /// The cut is done: the owner's positions follow.
-    pub(crate) fn cut_done(&mut self, done: &CutDone, events: &mut Vec<Event>) {
-        (self.cut, self.ends_known) = (None, None);
-        if done.end < self.follow.dispatched() {
-            self.timers = timers::Owner::new(&self.shared);
+    pub(crate) fn on_truncated(&mut self, result: &TruncationResult, events: &mut Vec<Event>) {
+        (self.truncation, self.reported_ends_position) = (None, None);
+        if result.end < self.reput.dispatched() {
+            self.timers = timers::TimerScheduler::new(&self.shared);
         }
-        self.writer.cut_back(done.end);
+        self.writer.truncate(result.end);
         if self.shared.options.revocable_commits {
-            self.flush.revoke(done.end);
+            self.flush.revoke(result.end);
         }
-        self.flush.cut_back(done.end);
-        self.follow.cut_back(done.end);
-        self.upkeep.cut_back(done);
+        self.flush.truncate(result.end);
+        self.reput.truncate(result.end);
+        self.maintenance.truncate(result);
         self.restart_stream();
-        events.push(Event::CutBack(done.end));
+        events.push(Event::Truncated(result.end));
     }
 }
 
 /// Does the cut; nobody else writes to the store meanwhile.
-pub(crate) fn cut_back(
+pub(crate) fn truncate(
     shared: &Shared,
     disk: &dyn Disk,
     to: PhysicalOffset,
     checkpoint: Checkpoint,
-) -> Result<CutDone, Error> {
-    let end = boundary(shared, to)?;
-    shared.cut_back(end);
-    let (units, shortened) = cut_queues(shared, end)?;
-    let checkpoint = lower(shared, disk, end, checkpoint)?;
+) -> Result<TruncationResult, Error> {
+    let end = record_boundary(shared, to)?;
+    shared.truncate(end);
+    let (units, shortened) = truncate_queues(shared, end)?;
+    let checkpoint = lower_checkpoint(shared, disk, end, checkpoint)?;
     durable_offset::lower(disk, &durable_offset::path(&shared.options.store), end)?;
-    timers::cut_back(shared, disk, end)?;
-    erase_behind(shared, disk, end)?;
+    timers::truncate(shared, disk, end)?;
+    erase_after(shared, disk, end)?;
     for queue in &shortened {
         shared.queues.trim(disk, queue)?;
     }
-    let (index_changed, index_deleted) = cut_index(&shared.index, disk, end)?;
-    Ok(CutDone { end, checkpoint, units, index_changed, index_deleted })
+    let (index_changed, index_deleted) = truncate_index(&shared.index, disk, end)?;
+    Ok(TruncationResult { end, checkpoint, dropped_units: units, index_changed, index_deleted })
 }
 
 /// The newest start of a record at or before `to`.
-fn boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
+fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
     let written = shared.log.written();
     // A record that knows its place saves reading its file.
-    let head = match shared.log.read_up_to(to, written, 1 << 20, Patience::MayBlock) {
-        Ok(head) => head.unwrap_or_default(),
+    let header = match shared.log.read_up_to(to, written, 1 << 20, ReadMode::Blocking) {
+        Ok(header) => header.unwrap_or_default(),
         Err(ReadError::Failed(error)) => return Err(error),
         Err(ReadError::WouldBlock) => bytes::Bytes::new(),
     };
-    if to == written || matches!(record::find(&head, to, BodyCrc::Check), Found::Record(_)) {
+    if to == written || matches!(record::parse_at(&header, to, BodyCrc::Check), RecordParseResult::Record(_)) {
         return Ok(to);
     }
     walk(shared, PhysicalOffset(shared.log.base_of(to)), to, |_| ControlFlow::Continue(()))
 }
 
 /// Cuts the queues in memory. Returns how many units that had, and the queues that are shorter now.
-fn cut_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
+fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
     let (mut units, mut shortened) = (0, Vec::new());
     for queue in shared.queues.all() {
-        if let Some(offset) = shared.queues.first_behind(&queue, end)? {
-            units += queue.cut_back(offset);
+        if let Some(offset) = shared.queues.first_offset_at_or_after(&queue, end)? {
+            units += queue.truncate(offset);
             shortened.push(queue);
         }
     }
@@ -222,31 +222,31 @@ fn cut_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Qu
 }
 
 /// All records before the end that the checkpoint vouched for are in the queues still.
-fn lower(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset, checkpoint: Checkpoint) -> Result<Checkpoint, Error> {
+fn lower_checkpoint(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset, checkpoint: Checkpoint) -> Result<Checkpoint, Error> {
     if checkpoint.queues_position <= end {
         return Ok(checkpoint);
     }
-    let lowered = Checkpoint { ours: Some(Ours { messages: None }), ..checkpoint.lowered(end) };
-    lowered.store(disk, &shared.options.store.checkpoint())?;
+    let lowered = Checkpoint { extension: Some(CheckpointExtension { message_count: None }), ..checkpoint.lowered_to(end) };
+    lowered.save(disk, &shared.options.store.checkpoint())?;
     Ok(lowered)
 }
 
 /// Erases the log behind its end.
-fn erase_behind(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
+fn erase_after(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let (log, dir) = (&shared.log, &shared.options.store.commit_log);
     let base = log.base_of(end);
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
-    let mut later: Vec<i64> = entries.iter().filter_map(|entry| layout::parse_offset_name(&entry.name)).collect();
-    later.retain(|file| *file >= base);
-    later.sort();
-    if later.first() == Some(&base) {
+    let mut later_files: Vec<i64> = entries.iter().filter_map(|entry| layout::parse_offset_name(&entry.name)).collect();
+    later_files.retain(|file| *file >= base);
+    later_files.sort();
+    if later_files.first() == Some(&base) {
         let path = log.path_of(base);
         let file = log.open(base)?;
-        let within = (end.0 - base).unsigned_abs();
-        let rest = log.segment_bytes().unsigned_abs() - within;
-        file.zero(within, rest).map_err(Error::io("erase the end of", &path))?;
+        let file_offset = (end.0 - base).unsigned_abs();
+        let rest = log.segment_bytes().unsigned_abs() - file_offset;
+        file.zero(file_offset, rest).map_err(Error::io("erase the end of", &path))?;
         file.sync().map_err(Error::io("sync", &path))?;
-        later.remove(0);
+        later_files.remove(0);
     }
-    later.iter().rev().try_for_each(|file| log.remove(*file))
+    later_files.iter().rev().try_for_each(|file| log.remove(*file))
 }

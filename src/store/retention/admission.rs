@@ -19,9 +19,9 @@ use crate::store::store::Store;
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     /// Why sends are refused.
-    pub(crate) disk_full: Option<String>,
-    pub(crate) bytes: ByteLimits,
-    queues: QueueLimits,
+    pub(crate) disk_full_reason: Option<String>,
+    pub(crate) byte_limits: ByteLimits,
+    queue_limits: QueueLimits,
     /// The last survey left no inodes for new queues.
     lacks_inodes: bool,
 }
@@ -35,23 +35,23 @@ impl Admission {
         position: PhysicalOffset,
         priority: impl Fn() -> Priority,
     ) -> Result<(), AppendError> {
-        if self.disk_full.is_some() || position >= self.bytes.sends_until {
+        if self.disk_full_reason.is_some() || position >= self.byte_limits.sends_until {
             let is_admitted = match priority() {
                 Priority::Send => false,
-                Priority::Pending => position < self.bytes.pending_until,
+                Priority::Pending => position < self.byte_limits.pending_until,
                 Priority::Essential => true,
             };
             if !is_admitted {
                 return Err(AppendError::DiskFull(
-                    self.disk_full.clone().unwrap_or_else(|| above_level(shared, LOG_DISK)),
+                    self.disk_full_reason.clone().unwrap_or_else(|| usage_limit_reason(shared, LOG_DISK)),
                 ));
             }
         }
-        if shared.queues.created() >= self.queues.refuse_at && priority() == Priority::Send {
+        if shared.queues.created_count() >= self.queue_limits.refuse_at && priority() == Priority::Send {
             let mut needs_queue = false;
-            entry.each_record(|record| needs_queue |= needs_new_queue(shared, record));
+            entry.for_each_record(|record| needs_queue |= needs_new_queue(shared, record));
             if needs_queue {
-                let reason = above_level(shared, "inodes");
+                let reason = usage_limit_reason(shared, "inodes");
                 return Err(AppendError::DiskFull(format!("{reason}, and the message needs a new queue")));
             }
         }
@@ -62,9 +62,9 @@ impl Admission {
 pub(super) const LOG_DISK: &str = "disk of the commit log";
 
 /// Why writes are refused when too much of `what` is used.
-pub(super) fn above_level(shared: &Shared, what: &str) -> String {
+pub(super) fn usage_limit_reason(shared: &Shared, resource: &str) -> String {
     let limit = shared.settings().retention.disk_warning_percent;
-    format!("more than {limit} % of the {what} is used (diskSpaceWarningLevelRatio)")
+    format!("more than {limit} % of the {resource} is used (diskSpaceWarningLevelRatio)")
 }
 
 /// Whether a producer's message is the first of its queue or lite topic, now or when it is delivered. The broker's own
@@ -78,7 +78,7 @@ fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
     let is_exempt = |topic| topic_name::is_system(topic) || topic_name::is_retry(topic) || topic_name::is_dlq(topic);
     let Some((topic, queue)) = target.filter(|(topic, _)| !is_exempt(topic)) else { return false };
     let is_missing = |topic, queue| shared.queues.get(topic, queue).is_none();
-    is_missing(topic, queue) || lite::named(topic, record.properties).is_some_and(|name| is_missing(name, LITE_QUEUE))
+    is_missing(topic, queue) || lite::queue_name(topic, record.properties).is_some_and(|name| is_missing(name, LITE_QUEUE))
 }
 
 impl Store {
@@ -94,16 +94,16 @@ impl Store {
     }
 
     /// Takes the limits of a survey.
-    pub(crate) fn limit_bytes(&mut self, limits: ByteLimits) {
-        self.admission.bytes = limits;
+    pub(crate) fn set_byte_limits(&mut self, limits: ByteLimits) {
+        self.admission.byte_limits = limits;
         self.shared.sends_until.store(limits.sends_until.0, Ordering::Relaxed);
         self.shared.pending_until.store(limits.pending_until.0, Ordering::Relaxed);
     }
 
     /// Takes the inode count of a survey. The first `on_disk` queues had their files before it.
-    pub(super) fn limit_queues(&mut self, inodes: Option<Inodes>, on_disk: u64) {
-        let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, on_disk);
-        let lacks_inodes = self.shared.queues.created() >= limits.refuse_at;
+    pub(super) fn update_queue_limits(&mut self, inodes: Option<Inodes>, queues_on_disk: u64) {
+        let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, queues_on_disk);
+        let lacks_inodes = self.shared.queues.created_count() >= limits.refuse_at;
         let root = self.shared.options.store.root.display();
         match (self.admission.lacks_inodes, inodes.filter(|_| lacks_inodes)) {
             (false, Some(Inodes { total, available })) => tracing::warn!(
@@ -116,17 +116,17 @@ impl Store {
             (true, None) => tracing::info!(%root, "the disk has inodes again: new queues are created"),
             _ => {}
         }
-        (self.admission.queues, self.admission.lacks_inodes) = (limits, lacks_inodes);
+        (self.admission.queue_limits, self.admission.lacks_inodes) = (limits, lacks_inodes);
     }
 
     /// Reacts to the limits that an append has reached.
     pub(crate) fn check_limits(&mut self) {
-        if self.admission.disk_full.is_none() && self.written() >= self.admission.bytes.sends_until {
-            self.set_disk_full(Some(above_level(&self.shared, LOG_DISK)), &mut Vec::new());
+        if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.sends_until {
+            self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());
         }
-        if self.shared.queues.created() >= self.admission.queues.settle_at {
-            self.admission.queues.settle_at = u64::MAX;
-            self.upkeep.settle_and_survey();
+        if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at {
+            self.admission.queue_limits.checkpoint_at = u64::MAX;
+            self.maintenance.request_checkpoint_and_disk_check();
         }
     }
 }
@@ -134,17 +134,17 @@ impl Store {
 impl View {
     /// The bytes that may still be written with [`Priority::Send`].
     #[must_use]
-    pub fn room_for_sends(&self) -> u64 {
-        if self.has_room() { self.room_until(&self.shared.sends_until) } else { 0 }
+    pub fn bytes_available_for_sends(&self) -> u64 {
+        if self.has_disk_space() { self.bytes_until(&self.shared.sends_until) } else { 0 }
     }
 
     /// The bytes that may still be written with [`Priority::Pending`].
     #[must_use]
-    pub fn room_for_pending(&self) -> u64 {
-        self.room_for_sends().max(self.room_until(&self.shared.pending_until))
+    pub fn bytes_available_for_pending(&self) -> u64 {
+        self.bytes_available_for_sends().max(self.bytes_until(&self.shared.pending_until))
     }
 
-    fn room_until(&self, limit: &AtomicI64) -> u64 {
+    fn bytes_until(&self, limit: &AtomicI64) -> u64 {
         u64::try_from(limit.load(Ordering::Relaxed) - self.shared.log.written().0).unwrap_or(0)
     }
 }

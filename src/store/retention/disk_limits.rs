@@ -14,7 +14,7 @@ use crate::env::{DiskSpace, Inodes};
 use crate::protocol::ids::PhysicalOffset;
 
 /// The disk is surveyed again whenever the log has grown by this fraction of it. Other brokers may write to it too.
-const SURVEYS_PER_DISK: u64 = 200;
+const CHECKS_PER_DISK: u64 = 200;
 
 /// The headroom holds at least this many log files. The copies of one file come with records that retire the originals.
 const HEADROOM_FILES: u64 = 2;
@@ -51,14 +51,14 @@ pub(crate) struct ByteLimits {
     /// Pending work may be written up to here, even if sends are refused. For a follower: its leader's bytes.
     pub(crate) pending_until: PhysicalOffset,
     /// The next survey is due at this position at the latest.
-    pub(super) survey_at: PhysicalOffset,
+    pub(super) check_at: PhysicalOffset,
 }
 
 impl Default for ByteLimits {
     /// No limits.
     fn default() -> ByteLimits {
         let unlimited = PhysicalOffset(i64::MAX);
-        ByteLimits { sends_until: unlimited, pending_until: PhysicalOffset(0), survey_at: unlimited }
+        ByteLimits { sends_until: unlimited, pending_until: PhysicalOffset(0), check_at: unlimited }
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct LogDisk {
 impl LogDisk {
     /// The bytes that stay free for copying pending work forward.
     fn headroom(&self) -> u64 {
-        let leader = (HEADROOM_FILES * self.file_bytes).max(above(self.space.total, self.warning_percent) / 2);
+        let leader = (HEADROOM_FILES * self.file_bytes).max(part_above_percent(self.space.total, self.warning_percent) / 2);
         if self.is_leader { leader } else { leader / FOLLOWER_HEADROOM_DIVISOR }
     }
 
@@ -100,28 +100,28 @@ impl LogDisk {
 
     /// Whether sends alone can leave too little room for the copies of one file.
     pub(super) fn is_too_small(&self) -> bool {
-        above(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
+        part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
 
     pub(crate) fn limits(&self, pending: PendingWork) -> ByteLimits {
         let after = |bytes: u64| PhysicalOffset(self.written.0.saturating_add_unsigned(bytes));
-        let leaving = |free: u64| after(self.space.available.saturating_sub(free));
+        let position_leaving_free = |free: u64| after(self.space.available.saturating_sub(free));
         if self.space.total == 0 {
             return ByteLimits::default();
         }
         let pending_until = match pending {
             PendingWork::Waits => PhysicalOffset(0),
-            PendingWork::Proceeds => leaving(self.headroom()),
+            PendingWork::Proceeds => position_leaving_free(self.headroom()),
             PendingWork::MustProceed => {
-                leaving(self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100))
+                position_leaving_free(self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100))
             }
         };
-        let survey_at = after((self.space.total / SURVEYS_PER_DISK).max(1));
+        let check_at = after((self.space.total / CHECKS_PER_DISK).max(1));
         ByteLimits {
             // Exactly at the level the disk is not above it yet.
-            sends_until: leaving(above(self.space.total, self.warning_percent).saturating_sub(1)),
+            sends_until: position_leaving_free(part_above_percent(self.space.total, self.warning_percent).saturating_sub(1)),
             pending_until,
-            survey_at: if pending_until > self.written { survey_at.min(pending_until) } else { survey_at },
+            check_at: if pending_until > self.written { check_at.min(pending_until) } else { check_at },
         }
     }
 }
@@ -133,27 +133,27 @@ pub(crate) struct QueueLimits {
     /// No send may create a queue once there are this many.
     pub(super) refuse_at: u64,
     /// The queues are written out, and the disk is surveyed again, once there are this many.
-    pub(super) settle_at: u64,
+    pub(super) checkpoint_at: u64,
 }
 
 impl Default for QueueLimits {
     fn default() -> QueueLimits {
-        QueueLimits { refuse_at: u64::MAX, settle_at: u64::MAX }
+        QueueLimits { refuse_at: u64::MAX, checkpoint_at: u64::MAX }
     }
 }
 
 impl QueueLimits {
     /// The first `on_disk` queues had their files before `inodes` was measured.
-    pub(crate) fn new(inodes: Option<Inodes>, warning_percent: u8, on_disk: u64) -> QueueLimits {
+    pub(crate) fn new(inodes: Option<Inodes>, warning_percent: u8, queues_on_disk: u64) -> QueueLimits {
         let Some(Inodes { total, available }) = inodes else { return QueueLimits::default() };
-        let allowed = available.saturating_sub(above(total, warning_percent)) / INODES_PER_QUEUE;
+        let allowed = available.saturating_sub(part_above_percent(total, warning_percent)) / INODES_PER_QUEUE;
         let batch = (total / INODE_BATCHES / INODES_PER_QUEUE).min(allowed / 2).max(1);
-        QueueLimits { refuse_at: on_disk + allowed, settle_at: on_disk + batch }
+        QueueLimits { refuse_at: queues_on_disk + allowed, checkpoint_at: queues_on_disk + batch }
     }
 }
 
 /// The part of `total` that lies above a level in percent.
-fn above(total: u64, percent: u8) -> u64 {
+fn part_above_percent(total: u64, percent: u8) -> u64 {
     let part = u128::from(total) * u128::from(100_u8.saturating_sub(percent)) / 100;
     u64::try_from(part).unwrap_or(total)
 }
@@ -169,32 +169,32 @@ mod tests {
     }
 
     /// The bytes that sends and pending work may write.
-    fn room(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
+    fn writable_bytes(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
         let limits = disk.limits(pending);
         (limits.sends_until - disk.written, (limits.pending_until - disk.written).max(0))
     }
 
     #[test]
     fn pending_work_may_pass_the_warning_level_and_leaves_the_headroom() {
-        assert_eq!(room(disk(12_000, 100, true), PendingWork::Waits), (2_001, 0));
-        assert_eq!(room(disk(12_000, 100, true), PendingWork::Proceeds), (2_001, 7_000));
-        assert_eq!(room(disk(8_000, 100, true), PendingWork::Proceeds), (0, 3_000));
-        assert_eq!(room(disk(4_000, 100, true), PendingWork::Proceeds), (0, 0));
-        assert_eq!(room(disk(4_000, 100, true), PendingWork::MustProceed), (0, 2_000));
-        assert_eq!(room(disk(4_000, 1_500, true), PendingWork::MustProceed), (0, 1_750));
+        assert_eq!(writable_bytes(disk(12_000, 100, true), PendingWork::Waits), (2_001, 0));
+        assert_eq!(writable_bytes(disk(12_000, 100, true), PendingWork::Proceeds), (2_001, 7_000));
+        assert_eq!(writable_bytes(disk(8_000, 100, true), PendingWork::Proceeds), (0, 3_000));
+        assert_eq!(writable_bytes(disk(4_000, 100, true), PendingWork::Proceeds), (0, 0));
+        assert_eq!(writable_bytes(disk(4_000, 100, true), PendingWork::MustProceed), (0, 2_000));
+        assert_eq!(writable_bytes(disk(4_000, 1_500, true), PendingWork::MustProceed), (0, 1_750));
     }
 
     #[test]
     fn the_smallest_supported_disk_can_drain() {
         let smallest = disk(10_000, 5_000, true);
         assert!(!smallest.is_too_small() && smallest.is_exhausted());
-        assert_eq!(room(smallest, PendingWork::MustProceed).1, 2_500);
+        assert_eq!(writable_bytes(smallest, PendingWork::MustProceed).1, 2_500);
     }
 
     #[test]
     fn the_headroom_holds_two_files_and_a_follower_may_use_most_of_it() {
-        assert_eq!(room(disk(9_000, 4_000, true), PendingWork::Proceeds), (0, 1_000));
-        assert_eq!(room(disk(9_000, 4_000, false), PendingWork::Proceeds), (0, 7_000));
+        assert_eq!(writable_bytes(disk(9_000, 4_000, true), PendingWork::Proceeds), (0, 1_000));
+        assert_eq!(writable_bytes(disk(9_000, 4_000, false), PendingWork::Proceeds), (0, 7_000));
         assert!(!disk(9_000, 5_000, true).is_too_small() && disk(9_000, 5_001, true).is_too_small());
     }
 
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn new_queues_may_use_the_inodes_below_the_warning_level() {
         let limits = |available| QueueLimits::new(Some(Inodes { total: 3_000, available }), 90, 7);
-        assert_eq!(limits(900), QueueLimits { refuse_at: 207, settle_at: 17 });
-        assert_eq!(limits(300), QueueLimits { refuse_at: 7, settle_at: 8 });
+        assert_eq!(limits(900), QueueLimits { refuse_at: 207, checkpoint_at: 17 });
+        assert_eq!(limits(300), QueueLimits { refuse_at: 7, checkpoint_at: 8 });
     }
 }

@@ -7,7 +7,7 @@ use super::reserve;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
-use crate::store::commit_log::segments::Patience;
+use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
@@ -22,7 +22,7 @@ pub struct Backlog {
 
 /// The state of the store when a survey begins.
 #[derive(Debug)]
-pub(crate) struct SurveyStart {
+pub(crate) struct DiskCheckInput {
     pub(crate) at: Moment,
     pub(crate) written: PhysicalOffset,
     /// How many of the queues created since the store was opened have their files.
@@ -30,8 +30,8 @@ pub(crate) struct SurveyStart {
     pub(super) backlog: Backlog,
 }
 
-pub(crate) struct Survey {
-    pub(crate) start: SurveyStart,
+pub(crate) struct DiskReport {
+    pub(crate) input: DiskCheckInput,
     pub(crate) segments: Vec<SegmentAge>,
     pub(crate) disks: Disks,
     /// Of the disk of the consume queues.
@@ -41,26 +41,26 @@ pub(crate) struct Survey {
     pub(crate) delayed: Option<PhysicalOffset>,
 }
 
-pub(crate) fn survey(shared: &Shared, disk: &dyn Disk, start: SurveyStart) -> Result<Survey, Error> {
+pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
     let (dir, queues) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
     let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("look at", dir));
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
-    let is_apart = device(dir)? != device(queues)?;
-    let disks = Disks { log: space(dir)?, queues: is_apart.then(|| space(queues)).transpose()? };
-    if let Err(error) = reserve::keep(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
+    let is_separate_disk = device(dir)? != device(queues)?;
+    let disks = Disks { log: space(dir)?, queues: is_separate_disk.then(|| space(queues)).transpose()? };
+    if let Err(error) = reserve::ensure(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
         tracing::warn!(%error, "no space is kept for a start on a full disk");
     }
     let inodes = disk.inodes(queues).map_err(Error::io("measure", queues))?;
-    let Backlog { half_message, delay_levels } = &start.backlog;
-    Ok(Survey {
+    let Backlog { half_message, delay_levels } = &input.backlog;
+    Ok(DiskReport {
         segments: policy::ages(&entries),
         disks,
         // Some network file systems always report that no inode is free.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues)),
-        half_message: half_message.and_then(|offset| position(shared, TRANSACTION_HALF, QueueId(0), offset)),
-        delayed: delay_levels.iter().filter_map(|(queue, offset)| position(shared, SCHEDULE, *queue, *offset)).min(),
-        start,
+        half_message: half_message.and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
+        delayed: delay_levels.iter().filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset)).min(),
+        input,
     })
 }
 
@@ -71,7 +71,7 @@ fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
 }
 
 /// A position before which the queue has no message from `offset` on; none if there is no such queue.
-fn position(shared: &Shared, topic: &str, queue: QueueId, offset: QueueOffset) -> Option<PhysicalOffset> {
+fn oldest_pending_position(shared: &Shared, topic: &str, queue: QueueId, offset: QueueOffset) -> Option<PhysicalOffset> {
     // Taken first: a message that is dispatched during the survey lies behind it.
     let dispatched = shared.dispatched();
     let queue = shared.queues.get(topic, queue)?;
@@ -80,7 +80,7 @@ fn position(shared: &Shared, topic: &str, queue: QueueId, offset: QueueOffset) -
     if oldest >= range.max {
         return Some(dispatched);
     }
-    match shared.queues.read(&queue, oldest.0, 1, Patience::MayBlock) {
+    match shared.queues.read(&queue, oldest.0, 1, ReadMode::Blocking) {
         Ok(units) => Some(units.first().filter(|unit| !unit.is_blank()).map_or(dispatched, |unit| unit.physical)),
         Err(error) => {
             tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");

@@ -16,23 +16,23 @@ const STALL_MILLIS_MAX: i64 = 600_000;
 
 /// How urgent it is that files are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pressure {
+pub(crate) enum DiskPressure {
     /// They can wait.
     None,
     /// A leader refuses sends until they are gone.
     Full,
     /// A follower is short of space, and waits for its leader's copies.
-    Following,
+    FollowerLow,
     /// A follower cannot take those copies any more.
-    Exhausted,
+    FollowerExhausted,
 }
 
 /// The oldest pending record, and the progress of copying it forward.
 #[derive(Debug, Default)]
-pub(crate) struct Needed {
-    from: Option<PhysicalOffset>,
+pub(crate) struct RetentionPins {
+    oldest_pinned: Option<PhysicalOffset>,
     stall: Option<Stall>,
-    lap: Option<Lap>,
+    copy_pass: Option<CopyPass>,
     /// A follower has deleted pending work below this position.
     abandoned_until: PhysicalOffset,
 }
@@ -46,68 +46,68 @@ struct Stall {
 
 /// One pass over all files while a disk stays short. When pending work fills them, another pass would free nothing.
 #[derive(Clone, Copy, Debug)]
-enum Lap {
+enum CopyPass {
     Running { until: PhysicalOffset },
-    Over { at: PhysicalOffset, since: Moment },
+    Finished { at: PhysicalOffset, since: Moment },
 }
 
-impl Needed {
-    pub(crate) fn set(&mut self, from: Option<PhysicalOffset>) {
-        if from != self.from {
-            (self.from, self.stall) = (from, None);
+impl RetentionPins {
+    pub(crate) fn set_oldest_pinned(&mut self, from: Option<PhysicalOffset>) {
+        if from != self.oldest_pinned {
+            (self.oldest_pinned, self.stall) = (from, None);
         }
     }
 
-    /// Whether the file that [`Needed::spare`] has named is to be copied now, in a log that ends at `end`. After a lap,
+    /// Whether the file that [`RetentionPins::exclude_pinned`] has named is to be copied now, in a log that ends at `end`. After a lap,
     /// copying rests for `rest_millis` or until the log has grown by a file.
     pub(super) fn is_worth_copying(
         &mut self,
         expiring: Option<PhysicalOffset>,
         end: PhysicalOffset,
         file_bytes: i64,
-        (now, rest_millis): (Moment, i64),
+        (now, pause_millis): (Moment, i64),
     ) -> bool {
-        self.lap = expiring.map(|expiring| match self.lap {
-            Some(Lap::Running { until }) if expiring <= until => Lap::Running { until },
-            Some(Lap::Running { .. }) => Lap::Over { at: end, since: now },
-            Some(over @ Lap::Over { at, since }) if now.since(since) <= rest_millis && end - at < file_bytes => over,
-            _ => Lap::Running { until: end },
+        self.copy_pass = expiring.map(|expiring| match self.copy_pass {
+            Some(CopyPass::Running { until }) if expiring <= until => CopyPass::Running { until },
+            Some(CopyPass::Running { .. }) => CopyPass::Finished { at: end, since: now },
+            Some(finished @ CopyPass::Finished { at, since }) if now.since(since) <= pause_millis && end - at < file_bytes => finished,
+            _ => CopyPass::Running { until: end },
         });
-        if !matches!(self.lap, Some(Lap::Running { .. })) {
+        if !matches!(self.copy_pass, Some(CopyPass::Running { .. })) {
             self.stall = None;
         }
-        matches!(self.lap, Some(Lap::Running { .. }))
+        matches!(self.copy_pass, Some(CopyPass::Running { .. }))
     }
 
     /// Takes the files that are needed out of those to delete. Returns the end of the first of them: one file is
     /// emptied at a time, so that the copies need no more space than that.
-    pub(crate) fn spare(
+    pub(crate) fn exclude_pinned(
         &mut self,
-        delete: &mut Vec<i64>,
+        to_delete: &mut Vec<i64>,
         file_bytes: i64,
-        pressure: Pressure,
+        pressure: DiskPressure,
         now: Moment,
     ) -> Option<PhysicalOffset> {
-        let from = self.from?;
-        let free = delete.iter().position(|base| from.0 < base + file_bytes)?;
+        let from = self.oldest_pinned?;
+        let unpinned_count = to_delete.iter().position(|base| from.0 < base + file_bytes)?;
         // A follower that has lost the record anyway gains nothing by filling its disk again.
-        if pressure == Pressure::Exhausted || pressure == Pressure::Following && from < self.abandoned_until {
+        if pressure == DiskPressure::FollowerExhausted || pressure == DiskPressure::FollowerLow && from < self.abandoned_until {
             tracing::error!(%from, "short of disk space: this replica deletes pending messages that its leader has not copied forward; give it a disk as large as the leader's");
-            self.abandoned_until = PhysicalOffset(delete.last()? + file_bytes);
+            self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
         }
         if self.has_stalled_too_long(from, pressure, now) {
             tracing::error!(%from, "the disk is still full: a file is deleted with pending messages that could not be copied forward");
-            delete.truncate(free + 1);
+            to_delete.truncate(unpinned_count + 1);
             return None;
         }
-        let end = PhysicalOffset(delete[free] + file_bytes);
-        delete.truncate(free);
+        let end = PhysicalOffset(to_delete[unpinned_count] + file_bytes);
+        to_delete.truncate(unpinned_count);
         Some(end)
     }
 
-    fn has_stalled_too_long(&mut self, from: PhysicalOffset, pressure: Pressure, now: Moment) -> bool {
-        if pressure != Pressure::Full {
+    fn has_stalled_too_long(&mut self, from: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
+        if pressure != DiskPressure::Full {
             self.stall = None;
             return false;
         }
@@ -126,38 +126,38 @@ mod tests {
     use super::*;
 
     /// Retention wants three files. Returns how many it may delete, and the end of the one that it waits for.
-    fn survey(needed: &mut Needed, from: i64, pressure: Pressure, now: i64) -> (usize, Option<i64>) {
-        let mut delete = vec![0, 100, 200];
-        needed.set(Some(PhysicalOffset(from)));
-        let expiring = needed.spare(&mut delete, 100, pressure, Moment(now));
-        (delete.len(), expiring.map(|end| end.0))
+    fn check_disk(pins: &mut RetentionPins, from: i64, pressure: DiskPressure, now: i64) -> (usize, Option<i64>) {
+        let mut to_delete = vec![0, 100, 200];
+        pins.set_oldest_pinned(Some(PhysicalOffset(from)));
+        let expiring = pins.exclude_pinned(&mut to_delete, 100, pressure, Moment(now));
+        (to_delete.len(), expiring.map(|end| end.0))
     }
 
     #[test]
-    fn a_file_stays_while_it_is_needed() {
-        let needed = &mut Needed::default();
-        assert_eq!(survey(needed, 99, Pressure::None, 0), (0, Some(100)));
-        assert_eq!(survey(needed, 100, Pressure::None, 0), (1, Some(200)));
-        assert_eq!(survey(needed, 100, Pressure::None, 2 * STALL_MILLIS_MAX), (1, Some(200)));
-        assert_eq!(survey(needed, 300, Pressure::None, 0), (3, None));
+    fn a_pinned_file_is_not_deleted() {
+        let pins = &mut RetentionPins::default();
+        assert_eq!(check_disk(pins, 99, DiskPressure::None, 0), (0, Some(100)));
+        assert_eq!(check_disk(pins, 100, DiskPressure::None, 0), (1, Some(200)));
+        assert_eq!(check_disk(pins, 100, DiskPressure::None, 2 * STALL_MILLIS_MAX), (1, Some(200)));
+        assert_eq!(check_disk(pins, 300, DiskPressure::None, 0), (3, None));
     }
 
     #[test]
     fn a_leader_gives_up_one_file_after_ten_minutes_without_progress() {
-        let needed = &mut Needed::default();
-        assert_eq!(survey(needed, 1, Pressure::Full, 0), (0, Some(100)));
-        assert_eq!(survey(needed, 1, Pressure::Full, STALL_MILLIS_MAX - 1), (0, Some(100)));
-        assert_eq!(survey(needed, 2, Pressure::Full, STALL_MILLIS_MAX), (0, Some(100)), "progress resets the time");
-        assert_eq!(survey(needed, 2, Pressure::Full, 2 * STALL_MILLIS_MAX), (1, None));
-        assert_eq!(survey(needed, 2, Pressure::Full, 2 * STALL_MILLIS_MAX + 1), (0, Some(100)));
+        let pins = &mut RetentionPins::default();
+        assert_eq!(check_disk(pins, 1, DiskPressure::Full, 0), (0, Some(100)));
+        assert_eq!(check_disk(pins, 1, DiskPressure::Full, STALL_MILLIS_MAX - 1), (0, Some(100)));
+        assert_eq!(check_disk(pins, 2, DiskPressure::Full, STALL_MILLIS_MAX), (0, Some(100)), "progress resets the time");
+        assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX), (1, None));
+        assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX + 1), (0, Some(100)));
     }
 
     #[test]
     fn a_follower_waits_until_its_disk_is_exhausted_and_only_once_for_a_record() {
-        let needed = &mut Needed::default();
-        assert_eq!(survey(needed, 1, Pressure::Following, 0), (0, Some(100)));
-        assert_eq!(survey(needed, 1, Pressure::Following, 2 * STALL_MILLIS_MAX), (0, Some(100)));
-        assert_eq!(survey(needed, 1, Pressure::Exhausted, 0), (3, None));
-        assert_eq!(survey(needed, 1, Pressure::Following, 0), (3, None));
+        let pins = &mut RetentionPins::default();
+        assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 0), (0, Some(100)));
+        assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 2 * STALL_MILLIS_MAX), (0, Some(100)));
+        assert_eq!(check_disk(pins, 1, DiskPressure::FollowerExhausted, 0), (3, None));
+        assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 0), (3, None));
     }
 }

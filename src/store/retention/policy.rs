@@ -4,7 +4,7 @@ use chrono::{Local, TimeZone, Timelike};
 
 use super::admission::LOG_DISK;
 use crate::config::Retention;
-use crate::env::{DiskSpace, Entry};
+use crate::env::{DiskSpace, DirEntry};
 use crate::protocol::ids::{Millis, Now, millis};
 use crate::store::files::layout;
 
@@ -20,8 +20,8 @@ pub(crate) struct SegmentAge {
 }
 
 /// The log files among the entries of the commit log's folder, oldest first.
-pub(crate) fn ages(entries: &[Entry]) -> Vec<SegmentAge> {
-    let age = |entry: &Entry| {
+pub(crate) fn ages(entries: &[DirEntry]) -> Vec<SegmentAge> {
+    let age = |entry: &DirEntry| {
         let base = layout::parse_offset_name(&entry.name)?;
         Some(SegmentAge { base, modified: Millis(entry.modified_millis), bytes: entry.len })
     };
@@ -31,21 +31,21 @@ pub(crate) fn ages(entries: &[Entry]) -> Vec<SegmentAge> {
 }
 
 /// A wall clock that runs away from the steady one by more than this between two looks was set, or the machine slept.
-const STEP_MILLIS: i64 = 60_000;
+const CLOCK_JUMP_MILLIS: i64 = 60_000;
 
 /// Where the wall clock was set forward while the store is open: no file grows old by that.
 #[derive(Debug, Default)]
-pub(crate) struct Steps {
-    seen: Option<Now>,
+pub(crate) struct ClockJumps {
+    last_observed: Option<Now>,
     /// What the clock said before and after each, oldest first.
     forward: Vec<(Millis, Millis)>,
 }
 
-impl Steps {
+impl ClockJumps {
     /// Looks at the clocks. Steps that all files younger than `reserved` have come after are forgotten.
-    pub(crate) fn see(&mut self, now: Now, reserved: i64) {
-        let expected = self.seen.map_or(now.wall, |seen| seen.wall.plus(now.steady.since(seen.steady)));
-        self.seen = Some(now);
+    pub(crate) fn observe(&mut self, now: Now, reserved_millis: i64) {
+        let expected = self.last_observed.map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
+        self.last_observed = Some(now);
         // A clock that is set back takes back what it went forward.
         let mut back = expected.since(now.wall);
         while back > 0
@@ -57,16 +57,16 @@ impl Steps {
                 self.forward.push((before, before.plus(left)));
             }
         }
-        if now.wall.since(expected) > STEP_MILLIS {
+        if now.wall.since(expected) > CLOCK_JUMP_MILLIS {
             self.forward.push((expected, now.wall));
         }
-        let old = self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved).count();
+        let old = self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved_millis).count();
         self.forward.drain(..old);
     }
 
     /// `now`, or the last look if that was earlier: a step since then is not known yet.
-    pub(crate) fn known(&self, now: Millis) -> Millis {
-        self.seen.map_or(now, |seen| seen.wall.min(now))
+    pub(crate) fn clamp_to_observed(&self, now: Millis) -> Millis {
+        self.last_observed.map_or(now, |last_observed| last_observed.wall.min(now))
     }
 
     fn age(&self, modified: Millis, now: Millis) -> i64 {
@@ -101,19 +101,19 @@ pub(crate) struct Disks {
 
 /// What to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Decision {
+pub(crate) struct RetentionDecision {
     /// Files to delete, oldest first.
     pub(crate) delete: Vec<i64>,
     /// Writes are refused until this disk is emptier.
-    pub(crate) full: Option<&'static str>,
+    pub(crate) full_disk: Option<&'static str>,
     /// Files go because a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
 }
 
-impl Decision {
+impl RetentionDecision {
     /// Whether it is the separate disk of the consume queues that refuses writes.
     pub(super) fn are_queues_full(&self) -> bool {
-        self.full.is_some_and(|disk| disk != LOG_DISK)
+        self.full_disk.is_some_and(|disk| disk != LOG_DISK)
     }
 }
 
@@ -127,32 +127,32 @@ impl Decision {
 pub(crate) fn decide(
     options: &Retention,
     segments: &[SegmentAge],
-    open: i64,
+    active_base: i64,
     disks: Disks,
-    (now, steps): (Millis, &Steps),
-    by_hand: bool,
-) -> Decision {
+    (now, jumps): (Millis, &ClockJumps),
+    is_manual: bool,
+) -> RetentionDecision {
     let Disks { log, queues } = disks;
     let queues_above = |limit| queues.is_some_and(|queues| is_above(queues, limit));
-    let by_time = by_hand || hour_of(now).is_some_and(|hour| options.delete_when.contains(&hour));
+    let by_time = is_manual || hour_of(now).is_some_and(|hour| options.delete_when.contains(&hour));
     let by_space = is_above(log, options.disk_max_used_percent) || queues_above(options.disk_max_used_percent);
     let full = match options.disk_warning_percent {
         limit if is_above(log, limit) => Some(LOG_DISK),
         limit if queues_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };
-    let mut decision = Decision { delete: Vec::new(), full, is_forced: false };
+    let mut decision = RetentionDecision { delete: Vec::new(), full_disk: full, is_forced: false };
     let mut left = log;
-    let deletable = segments.iter().zip(steps.ages(segments, now)).filter(|(segment, _)| segment.base < open);
+    let deletable = segments.iter().zip(jumps.ages(segments, now)).filter(|(segment, _)| segment.base < active_base);
     for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
         let expired = age > millis(options.file_reserved);
         let limit = options.disk_clean_forcibly_percent;
-        let short = is_above(left, limit) || decision.delete.is_empty() && queues_above(limit);
-        if !(options.clean_forcibly && short || expired && (by_time || by_space)) {
+        let is_low_on_space = is_above(left, limit) || decision.delete.is_empty() && queues_above(limit);
+        if !(options.clean_forcibly && is_low_on_space || expired && (by_time || by_space)) {
             break;
         }
         decision.delete.push(segment.base);
-        decision.is_forced |= short;
+        decision.is_forced |= is_low_on_space;
         left.available = left.available.saturating_add(segment.bytes).min(left.total);
     }
     decision
@@ -166,10 +166,10 @@ fn is_above(disk: DiskSpace, percent: u8) -> bool {
 /// Those of the files to delete that may go now, because all that is made of them is durable up to `settled`, the start of a file. A crash would
 /// otherwise lose what the log cannot tell again: that a queue ends at 40, and not at 0.
 ///
-/// When the disk has no room even for that (`is_crammed`), the oldest makes it.
-pub(crate) fn spare(mut delete: Vec<i64>, settled: i64, is_crammed: bool) -> Vec<i64> {
-    let count = delete.iter().take_while(|base| **base < settled).count();
-    delete.truncate(count.max(usize::from(is_crammed)));
+/// When the disk has no room even for that (`is_out_of_space`), the oldest makes it.
+pub(crate) fn limit_to_checkpointed(mut delete: Vec<i64>, checkpointed_base: i64, is_out_of_space: bool) -> Vec<i64> {
+    let count = delete.iter().take_while(|base| **base < checkpointed_base).count();
+    delete.truncate(count.max(usize::from(is_out_of_space)));
     delete
 }
 
@@ -205,8 +205,8 @@ mod tests {
     /// Six files of 100 bytes, the oldest three older than 72 hours; the newest is being written.
     fn segments(now: i64) -> Vec<SegmentAge> {
         let ages = [100, 90, 80, 70, 60, 0];
-        let segment = |(number, age): (usize, &i64)| SegmentAge {
-            base: i64::try_from(number).unwrap() * 100,
+        let segment = |(index, age): (usize, &i64)| SegmentAge {
+            base: i64::try_from(index).unwrap() * 100,
             modified: Millis(now - age * HOUR),
             bytes: 100,
         };
@@ -214,16 +214,16 @@ mod tests {
     }
 
     fn check(at_hour: bool, used_percent: u64, expected: &[i64], disk_full: bool) {
-        check_asked(false, at_hour, used_percent, expected, disk_full);
+        check_with_manual(false, at_hour, used_percent, expected, disk_full);
     }
 
-    fn check_asked(by_hand: bool, at_hour: bool, used_percent: u64, expected: &[i64], disk_full: bool) {
+    fn check_with_manual(is_manual: bool, at_hour: bool, used_percent: u64, expected: &[i64], disk_full: bool) {
         let now = Millis(1_700_000_000_000);
         let hour = hour_of(now).unwrap();
         let options = options(vec![if at_hour { hour } else { (hour + 1) % 24 }]);
         let decision =
-            decide(&options, &segments(now.0), 500, used(used_percent * 100), (now, &Steps::default()), by_hand);
-        let found = (&*decision.delete, decision.full.is_some());
+            decide(&options, &segments(now.0), 500, used(used_percent * 100), (now, &ClockJumps::default()), is_manual);
+        let found = (&*decision.delete, decision.full_disk.is_some());
         assert_eq!(found, (expected, disk_full), "hour {at_hour}, {used_percent} %");
     }
 
@@ -233,22 +233,22 @@ mod tests {
     }
 
     #[test]
-    fn expired_files_go_at_the_hour_or_when_space_is_short() {
+    fn expired_files_are_deleted_at_the_hour_or_when_space_is_low() {
         check(false, 50, &[], false);
         check(true, 50, &[0, 100, 200], false);
         check(false, 75, &[], false);
         check(false, 76, &[0, 100, 200], false);
-        check_asked(true, false, 50, &[0, 100, 200], false);
+        check_with_manual(true, false, 50, &[0, 100, 200], false);
     }
 
     #[test]
-    fn above_the_forced_ratio_as_many_go_as_are_needed() {
+    fn forced_cleaning_deletes_only_as_many_files_as_needed() {
         // Six of 100 bytes on a disk of 10,000: each is one percent.
         let now = Millis(1_700_000_000_000);
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
         let decide = |bytes| {
-            let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &Steps::default()), false);
-            (decision.delete, decision.full.is_some())
+            let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &ClockJumps::default()), false);
+            (decision.delete, decision.full_disk.is_some())
         };
         assert_eq!(decide(8_500), (vec![], false));
         assert_eq!(decide(8_550), (vec![0], false));
@@ -257,14 +257,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_the_queues_counts_as_that_of_the_log() {
+    fn a_separate_queue_disk_also_triggers_deletion() {
         let now = Millis(1_700_000_000_000);
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
         let decide = |segments: &[SegmentAge], percent: u64| {
             let queues = Some(DiskSpace { total: 100, available: 100 - percent });
-            let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &Steps::default()));
+            let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &ClockJumps::default()));
             let decision = decide(&options(vec![]), segments, 500, disks, now, false);
-            (decision.delete, decision.full)
+            (decision.delete, decision.full_disk)
         };
         assert_eq!(decide(&segments(now.0), 75), (vec![], None));
         assert_eq!(decide(&segments(now.0), 76), (vec![0, 100, 200], None));
@@ -274,68 +274,68 @@ mod tests {
     }
 
     /// Files written so many hours ago, oldest first, by a clock that may have been wrong; the ages they are given.
-    fn check_ages(steps: &Steps, written: &[i64], expected: &[i64]) {
-        let now = steps.seen.unwrap_or_default().wall;
+    fn check_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
+        let now = jumps.last_observed.unwrap_or_default().wall;
         let segment = |hours: &i64| SegmentAge { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
         let segments: Vec<_> = written.iter().map(segment).collect();
-        let ages: Vec<i64> = steps.ages(&segments, now).iter().map(|age| age / HOUR).collect();
+        let ages: Vec<i64> = jumps.ages(&segments, now).iter().map(|age| age / HOUR).collect();
         assert_eq!(ages, expected, "{written:?}");
     }
 
     #[test]
-    fn a_time_in_the_future_keeps_no_file() {
-        let steps = Steps::default();
-        check_ages(&steps, &[100, 90, 80], &[100, 90, 80]);
-        check_ages(&steps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
-        check_ages(&steps, &[-2, -1], &[0, 0]);
+    fn a_future_modification_time_does_not_block_deletion() {
+        let jumps = ClockJumps::default();
+        check_ages(&jumps, &[100, 90, 80], &[100, 90, 80]);
+        check_ages(&jumps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
+        check_ages(&jumps, &[-2, -1], &[0, 0]);
         // A clock that was behind makes only its own file old.
-        check_ages(&steps, &[3, 400_000, 1], &[3, 400_000, 1]);
+        check_ages(&jumps, &[3, 400_000, 1], &[3, 400_000, 1]);
     }
 
     #[test]
-    fn a_clock_that_is_set_forward_makes_no_file_old() {
-        let (mut steps, mut now) = (Steps::default(), Now::default());
-        let mut pass = |steps: &mut Steps, steady: i64, step: i64| {
+    fn a_forward_clock_jump_does_not_age_files() {
+        let (mut jumps, mut now) = (ClockJumps::default(), Now::default());
+        let mut advance = |jumps: &mut ClockJumps, steady: i64, jump: i64| {
             now = now.plus(steady * HOUR);
-            now.wall = now.wall.plus(step * HOUR);
-            steps.see(now, 72 * HOUR);
+            now.wall = now.wall.plus(jump * HOUR);
+            jumps.observe(now, 72 * HOUR);
         };
-        pass(&mut steps, 1_000, 0);
-        pass(&mut steps, 1, 500);
-        check_ages(&steps, &[571, 501, 0], &[71, 1, 0]);
-        pass(&mut steps, 10, 300);
-        check_ages(&steps, &[811, 310, 5], &[11, 10, 5]);
-        pass(&mut steps, 1, -150);
-        check_ages(&steps, &[662, 5], &[12, 5]);
-        pass(&mut steps, 1, -600);
-        check_ages(&steps, &[63, 5], &[13, 5]);
+        advance(&mut jumps, 1_000, 0);
+        advance(&mut jumps, 1, 500);
+        check_ages(&jumps, &[571, 501, 0], &[71, 1, 0]);
+        advance(&mut jumps, 10, 300);
+        check_ages(&jumps, &[811, 310, 5], &[11, 10, 5]);
+        advance(&mut jumps, 1, -150);
+        check_ages(&jumps, &[662, 5], &[12, 5]);
+        advance(&mut jumps, 1, -600);
+        check_ages(&jumps, &[63, 5], &[13, 5]);
         // What is left of the first one has been before all that is kept.
-        pass(&mut steps, 100, 0);
-        assert_eq!(steps.forward, []);
+        advance(&mut jumps, 100, 0);
+        assert_eq!(jumps.forward, []);
     }
 
     #[test]
-    fn files_wait_until_what_is_made_of_them_is_durable() {
-        let spare = |settled, is_crammed| spare(vec![100, 200, 300], settled, is_crammed);
-        assert_eq!(spare(400, false), [100, 200, 300]);
-        assert_eq!(spare(300, false), [100, 200]);
-        assert!(spare(100, false).is_empty());
-        assert_eq!(spare(100, true), [100]);
-        assert_eq!(spare(300, true), [100, 200]);
+    fn files_are_kept_until_their_queue_entries_are_checkpointed() {
+        let limit_to_checkpointed = |checkpointed_base, is_out_of_space| limit_to_checkpointed(vec![100, 200, 300], checkpointed_base, is_out_of_space);
+        assert_eq!(limit_to_checkpointed(400, false), [100, 200, 300]);
+        assert_eq!(limit_to_checkpointed(300, false), [100, 200]);
+        assert!(limit_to_checkpointed(100, false).is_empty());
+        assert_eq!(limit_to_checkpointed(100, true), [100]);
+        assert_eq!(limit_to_checkpointed(300, true), [100, 200]);
     }
 
     #[test]
-    fn the_file_being_written_stays() {
+    fn the_active_file_is_never_deleted() {
         let now = Millis(1_700_000_000_000);
         let old: Vec<_> =
             segments(now.0).into_iter().map(|s| SegmentAge { modified: Millis(0), ..s }).skip(4).collect();
-        let decide = |segments: &[SegmentAge], open| {
-            decide(&options(vec![]), segments, open, used(9_900), (now, &Steps::default()), false).delete
+        let decide = |segments: &[SegmentAge], active_base| {
+            decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).delete
         };
         assert_eq!(decide(&old, 500), [400]);
         // The first file of an empty log, seen while it is made: it was deleted, and every send failed.
-        let made: Vec<_> = [0, 100].map(|base| SegmentAge { base, modified: now, bytes: 0 }).into();
-        assert!(decide(&made[..1], 0).is_empty());
-        assert_eq!(decide(&made, 100), [0]);
+        let being_created: Vec<_> = [0, 100].map(|base| SegmentAge { base, modified: now, bytes: 0 }).into();
+        assert!(decide(&being_created[..1], 0).is_empty());
+        assert_eq!(decide(&being_created, 100), [0]);
     }
 }

@@ -11,11 +11,11 @@ use crate::store::error::Error;
 /// Room for the small files that a start writes: `abort`, the epochs, and the Raft state of a DLedger member.
 const RESERVE_BYTES: usize = 64 << 10;
 /// The reserve is created when this many times its size is available.
-const PLENTY: u64 = 64;
+const FREE_SPACE_FACTOR: u64 = 64;
 
 /// Creates or completes the reserve, if there is plenty of space.
-pub(crate) fn keep(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(), Error> {
-    if space.available < PLENTY * RESERVE_BYTES as u64 {
+pub(crate) fn ensure(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(), Error> {
+    if space.available < FREE_SPACE_FACTOR * RESERVE_BYTES as u64 {
         return Ok(());
     }
     let file = disk.open(path, OpenMode::Create { len: 0 }).map_err(Error::io("make", path))?;
@@ -33,13 +33,13 @@ pub(crate) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Re
 }
 
 /// Runs `act`. If the disk is full, deletes the reserve and runs it again.
-pub(crate) fn with_room<T>(disk: &dyn Disk, path: &Path, act: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-    match act() {
+pub(crate) fn retry_with_reserve<T>(disk: &dyn Disk, path: &Path, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+    match operation() {
         Err(error) if error.is_disk_full() && disk.exists(path) => {
             tracing::warn!(%error, "the disk is full, its reserve is used up");
             disk.remove(path).map_err(Error::io("delete", path))?;
-            act()
+            operation()
         }
-        done => done,
+        result => result,
     }
 }

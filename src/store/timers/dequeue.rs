@@ -1,21 +1,21 @@
 //! What is to be delivered next.
 //!
 //! Timers come in the order of their ticks, and within one in the order in which they were sent. Only a burst is passed by later ticks, and gets what
-//! room they leave. Nothing counts as done before the log says so: a [`Due`] that is not appended is simply made again.
+//! room they leave. Nothing counts as done before the log says so: a [`DueBatch`] that is not appended is simply made again.
 
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::progress::{Progress, Tick};
+use super::progress::{TimerProgress, Tick};
 use super::slots::{self, Slot};
-use super::unit::{Place, Unit};
+use super::unit::{TimerLogOffset, TimerUnit};
 use super::wheel::{STEP_UNITS, Wheel};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{timer, topic_name};
-use crate::store::Patience;
+use crate::store::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
 
@@ -40,19 +40,19 @@ pub enum Delivery {
 
 /// Timers to deliver.
 #[derive(Debug)]
-pub struct Due {
+pub struct DueBatch {
     /// How.
     pub delivery: Delivery,
     /// In their order; none when there is only progress.
     pub timers: Vec<DueTimer>,
     /// What is done without them.
-    pub before: Progress,
+    pub progress_before: TimerProgress,
     /// What is done once they are.
-    pub progress: Progress,
+    pub progress: TimerProgress,
     /// Timers were passed over, now or earlier, which are damaged in this copy of the log.
-    pub lacks_some: bool,
+    pub has_lost_timers: bool,
     /// The end of the topic of progress when they were chosen.
-    pub(super) basis: QueueOffset,
+    pub(super) progress_topic_end: QueueOffset,
 }
 
 /// One of them.
@@ -61,66 +61,66 @@ pub struct DueTimer {
     /// As it stands in the timer topic.
     pub record: Bytes,
     /// It is only to be appended to that topic again: its time is far away, or its file is to go.
-    pub waits_on: bool,
+    pub should_requeue: bool,
 }
 
-/// A [`Due`] in the making.
-struct Draft {
-    due: Due,
+/// A [`DueBatch`] in the making.
+struct BatchBuilder {
+    due: DueBatch,
     /// Whether any unit was taken, if only to pass it over.
-    has_moved: bool,
+    has_progressed: bool,
     timers_left: usize,
     bytes_left: usize,
     units_left: usize,
 }
 
-impl Draft {
+impl BatchBuilder {
     fn is_full(&self) -> bool {
         self.timers_left == 0 || self.bytes_left == 0
     }
 
     fn add(&mut self, timer: Option<DueTimer>) {
-        (self.has_moved, self.timers_left) = (true, self.timers_left - 1);
+        (self.has_progressed, self.timers_left) = (true, self.timers_left - 1);
         self.bytes_left = self.bytes_left.saturating_sub(timer.as_ref().map_or(0, |timer| timer.record.len()));
         self.due.timers.extend(timer);
     }
 }
 
 /// A tick whose chain is gone through, newest unit first, before its oldest timer can be delivered.
-pub(super) struct OpenTick {
+pub(super) struct TickScan {
     tick: Tick,
     /// Where that goes on.
-    next: Option<Place>,
+    next: Option<TimerLogOffset>,
     /// Timers that were met, and the place of one in [`APPENDS_MAX`] of them.
-    met: usize,
-    marks: Vec<(Place, QueueOffset)>,
+    timers_seen: usize,
+    bookmarks: Vec<(TimerLogOffset, QueueOffset)>,
     /// Keys of the recalls in the slot.
     recalled: HashSet<String>,
     /// Of each message that Java has rolled, the newest record.
     rolled: HashMap<(String, Millis), QueueOffset>,
 }
 
-impl OpenTick {
-    fn new(tick: Tick, slot: Slot) -> OpenTick {
-        OpenTick {
+impl TickScan {
+    fn new(tick: Tick, slot: Slot) -> TickScan {
+        TickScan {
             tick,
             next: Some(slot.last),
-            met: 0,
-            marks: Vec::new(),
+            timers_seen: 0,
+            bookmarks: Vec::new(),
             recalled: HashSet::new(),
             rolled: HashMap::new(),
         }
     }
 
     /// Remembers what a record says of others.
-    fn note(&mut self, record: &[u8]) {
+    fn track_cancellations(&mut self, record: &[u8]) {
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return };
-        let given = timer::Properties::of(record.properties);
-        let topic = given.topic.unwrap_or_default();
-        if let Some(key) = given.recalls {
+        let properties = timer::Properties::parse(record.properties);
+        let topic = properties.topic.unwrap_or_default();
+        if let Some(key) = properties.recalls {
             let key = key.strip_prefix(topic).and_then(|rest| rest.strip_prefix('+')).unwrap_or(key);
             self.recalled.insert(format!("{topic}+{key}"));
-        } else if let Some(key) = given.unique_key {
+        } else if let Some(key) = properties.unique_key {
             self.rolled.entry((format!("{topic}+{key}"), record.born_timestamp)).or_insert(record.queue_offset);
         }
     }
@@ -131,8 +131,8 @@ impl OpenTick {
             return false;
         }
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return false };
-        let given = timer::Properties::of(record.properties);
-        let Some(key) = given.topic.zip(given.unique_key).map(|(topic, key)| format!("{topic}+{key}")) else {
+        let properties = timer::Properties::parse(record.properties);
+        let Some(key) = properties.topic.zip(properties.unique_key).map(|(topic, key)| format!("{topic}+{key}")) else {
             return false;
         };
         self.recalled.contains(&key)
@@ -142,131 +142,131 @@ impl OpenTick {
 
 impl Wheel {
     /// The next timers that are due at `now`, or that retention waits for.
-    pub(super) fn due(&mut self, now: Millis, delivery: Delivery) -> Result<Option<Due>, Error> {
+    pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(horizon) = self.horizon else { return Ok(None) };
         let appends = delivery == Delivery::Append;
-        let room =
-            if appends { usize::try_from(self.view.room_for_pending()).unwrap_or(usize::MAX) } else { usize::MAX };
-        let mut draft = Draft {
-            due: Due {
+        let available_bytes =
+            if appends { usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX) } else { usize::MAX };
+        let mut builder = BatchBuilder {
+            due: DueBatch {
                 delivery,
                 timers: Vec::new(),
-                before: self.done.clone(),
+                progress_before: self.done.clone(),
                 progress: self.done.clone(),
-                lacks_some: false,
-                basis: self.next_progress,
+                has_lost_timers: false,
+                progress_topic_end: self.next_progress,
             },
-            has_moved: appends && self.has_unlogged(),
+            has_progressed: appends && self.has_unlogged(),
             timers_left: if appends { APPENDS_MAX } else { ESCAPES_MAX },
             // Half, since other appends may come before the batch.
-            bytes_left: if room == 0 { BYTES_MAX } else { (room / 2).clamp(1, BYTES_MAX) },
+            bytes_left: if available_bytes == 0 { BYTES_MAX } else { (available_bytes / 2).clamp(1, BYTES_MAX) },
             units_left: STEP_UNITS,
         };
         // Without room for deliveries the owner only takes a batch of copies.
-        if let Some(before) = self.view.expiring().filter(|_| room == 0) {
-            self.take_expiring(before, &mut draft)?;
-            if draft.has_moved {
-                return Ok(Some(Due { lacks_some: self.lacks_some, ..draft.due }));
+        if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
+            self.take_expiring(before, &mut builder)?;
+            if builder.has_progressed {
+                return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }));
             }
         }
-        let bursts = self.take_ticks(horizon.min(now), &mut draft)?;
-        if let Some(before) = self.view.expiring().filter(|_| appends) {
-            self.take_expiring(before, &mut draft)?;
+        let bursts = self.take_ticks(horizon.min(now), &mut builder)?;
+        if let Some(before) = self.view.expiring_before().filter(|_| appends) {
+            self.take_expiring(before, &mut builder)?;
         }
         if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.units.ilog10()) {
-            self.take_tick(tick, slot, &mut draft)?;
+            self.take_tick(tick, slot, &mut builder)?;
         }
-        Ok(draft.has_moved.then_some(Due { lacks_some: self.lacks_some, ..draft.due }))
+        Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.due }))
     }
 
     /// Forgets the ticks that were delivered as far as they were gone through, here or by another broker.
-    pub(super) fn close_ticks(&mut self) {
-        self.open.retain(|open| match open.marks.first() {
-            Some((_, newest)) => !self.done.covers(open.tick, *newest),
-            None => open.next.is_some() && self.slots.contains_key(&open.tick.slot()),
+    pub(super) fn drop_finished_scans(&mut self) {
+        self.open.retain(|scan| match scan.bookmarks.first() {
+            Some((_, newest)) => !self.done.covers(scan.tick, *newest),
+            None => scan.next.is_some() && self.slots.contains_key(&scan.tick.slot()),
         });
     }
 
     /// Takes ticks as long as there is room. Returns the bursts that were passed.
-    fn take_ticks(&mut self, now: Millis, draft: &mut Draft) -> Result<Vec<(Tick, Slot)>, Error> {
+    fn take_ticks(&mut self, now: Millis, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
         let (mut bursts, mut finished) = (Vec::new(), Tick::ALL.start..Tick::ALL.start);
         while bursts.len() < BURSTS_MAX
-            && let Some((tick, slot)) = slots::next_waiting(&self.slots, finished.end, &self.done)
-            && tick.due(self.options.precision_millis) <= now
+            && let Some((tick, slot)) = slots::next_pending(&self.slots, finished.end, &self.done)
+            && tick.due_time(self.options.precision_millis) <= now
         {
             if slot.units > BURST_UNITS {
-                draft.due.progress.raise(finished.start..tick, self.indexed);
+                builder.due.progress.raise(finished.start..tick, self.indexed);
                 finished = tick.next()..tick.next();
                 bursts.push((tick, slot));
                 continue;
             }
-            self.take_tick(tick, slot, draft)?;
-            if slot.waits(tick, &draft.due.progress) {
+            self.take_tick(tick, slot, builder)?;
+            if slot.has_pending(tick, &builder.due.progress) {
                 finished.end = tick;
                 break;
             }
             finished.end = tick.next();
-            draft.due.progress.raise(finished.clone(), self.indexed);
+            builder.due.progress.raise(finished.clone(), self.indexed);
             // A recall that goes on waiting must be back in the wheel before the slot of its timer is opened.
-            if draft.due.timers.iter().any(|timer| timer.waits_on) {
+            if builder.due.timers.iter().any(|timer| timer.should_requeue) {
                 break;
             }
         }
-        draft.due.progress.raise(finished, self.indexed);
+        builder.due.progress.raise(finished, self.indexed);
         Ok(bursts)
     }
 
-    fn take_tick(&mut self, tick: Tick, slot: Slot, draft: &mut Draft) -> Result<(), Error> {
-        let known = self.open.iter().position(|open| open.tick == tick);
-        let mut open = known.map_or_else(|| OpenTick::new(tick, slot), |index| self.open.swap_remove(index));
-        self.go_through(&mut open, draft)?;
-        while open.next.is_none() && !draft.is_full() {
-            let mut below = draft.due.progress.below(tick);
-            let Some((mark, _)) = open.marks.iter().rfind(|(_, offset)| *offset >= below) else { break };
-            let mut units = self.stretch(tick, *mark, below)?;
-            while !draft.is_full()
+    fn take_tick(&mut self, tick: Tick, slot: Slot, builder: &mut BatchBuilder) -> Result<(), Error> {
+        let known = self.open.iter().position(|scan| scan.tick == tick);
+        let mut scan = known.map_or_else(|| TickScan::new(tick, slot), |index| self.open.swap_remove(index));
+        self.scan_chain(&mut scan, builder)?;
+        while scan.next.is_none() && !builder.is_full() {
+            let mut below = builder.due.progress.done_below(tick);
+            let Some((bookmark, _)) = scan.bookmarks.iter().rfind(|(_, offset)| *offset >= below) else { break };
+            let mut units = self.read_chain_segment(tick, *bookmark, below)?;
+            while !builder.is_full()
                 && let Some(unit) = units.pop()
             {
                 let record =
-                    if unit.is_recall && !unit.is_far { None } else { self.own_record(&unit, draft.due.delivery)? };
-                let record = record.filter(|record| unit.is_far || !open.cancels(record));
-                draft.add(record.map(|record| DueTimer { record, waits_on: unit.is_far }));
+                    if unit.is_recall && !unit.is_beyond_span { None } else { self.deliverable_record(&unit, builder.due.delivery)? };
+                let record = record.filter(|record| unit.is_beyond_span || !scan.cancels(record));
+                builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
                 below = unit.offset + 1;
             }
-            draft.due.progress.raise(tick..tick.next(), below);
+            builder.due.progress.raise(tick..tick.next(), below);
         }
-        self.open.push(open);
+        self.open.push(scan);
         Ok(())
     }
 
-    fn go_through(&mut self, open: &mut OpenTick, draft: &mut Draft) -> Result<(), Error> {
-        open.next = open.next.filter(|next| *next >= self.log.start());
-        while draft.units_left > 0
-            && let Some(place) = open.next
+    fn scan_chain(&mut self, scan: &mut TickScan, builder: &mut BatchBuilder) -> Result<(), Error> {
+        scan.next = scan.next.filter(|next| *next >= self.log.start());
+        while builder.units_left > 0
+            && let Some(position) = scan.next
         {
-            let unit = self.log.back(place)?;
+            let unit = self.log.read_backward(position)?;
             if (unit.is_recall || unit.is_rolled)
-                && !unit.is_far
-                && let Some(record) = self.record_of(&unit)?
+                && !unit.is_beyond_span
+                && let Some(record) = self.read_record(&unit)?
             {
-                open.note(&record);
+                scan.track_cancellations(&record);
             }
-            if unit.tick == open.tick && !self.done.covers(unit.tick, unit.offset) {
-                if open.met.is_multiple_of(APPENDS_MAX) {
-                    open.marks.push((place, unit.offset));
+            if unit.tick == scan.tick && !self.done.covers(unit.tick, unit.offset) {
+                if scan.timers_seen.is_multiple_of(APPENDS_MAX) {
+                    scan.bookmarks.push((position, unit.offset));
                 }
-                open.met += 1;
+                scan.timers_seen += 1;
             }
-            (open.next, draft.units_left) = (unit.previous, draft.units_left - 1);
+            (scan.next, builder.units_left) = (unit.previous, builder.units_left - 1);
         }
         Ok(())
     }
 
     /// The timers of a tick from a mark back to the last that is done with, newest first.
-    fn stretch(&mut self, tick: Tick, mark: Place, below: QueueOffset) -> Result<Vec<Unit>, Error> {
-        let (mut units, mut next) = (Vec::new(), Some(mark));
-        while let Some(place) = next {
-            let unit = self.log.back(place)?;
+    fn read_chain_segment(&mut self, tick: Tick, bookmark: TimerLogOffset, below: QueueOffset) -> Result<Vec<TimerUnit>, Error> {
+        let (mut units, mut next) = (Vec::new(), Some(bookmark));
+        while let Some(position) = next {
+            let unit = self.log.read_backward(position)?;
             if unit.offset < below {
                 break;
             }
@@ -277,39 +277,39 @@ impl Wheel {
     }
 
     /// Takes the oldest timers and recalls, whatever their time, whose records lie before a position.
-    fn take_expiring(&mut self, before: PhysicalOffset, draft: &mut Draft) -> Result<(), Error> {
-        let (mut place, mut below) = (self.oldest, QueueOffset(0));
-        while place < self.log.end() && !draft.is_full() && draft.units_left > 0 {
-            let unit = self.log.forward(place)?;
+    fn take_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
+        let (mut position, mut below) = (self.oldest, QueueOffset(0));
+        while position < self.log.end() && !builder.is_full() && builder.units_left > 0 {
+            let unit = self.log.read_forward(position)?;
             if unit.physical >= before || self.is_lingering_recall(&unit) {
                 break;
             }
-            if !draft.due.progress.covers(unit.tick, unit.offset) {
-                draft.add(self.own_record(&unit, Delivery::Append)?.map(|record| DueTimer { record, waits_on: true }));
+            if !builder.due.progress.covers(unit.tick, unit.offset) {
+                builder.add(self.deliverable_record(&unit, Delivery::Append)?.map(|record| DueTimer { record, should_requeue: true }));
             }
-            (place, below, draft.units_left) = (self.log.after(place), unit.offset + 1, draft.units_left - 1);
+            (position, below, builder.units_left) = (self.log.next_position(position), unit.offset + 1, builder.units_left - 1);
         }
-        draft.due.progress.raise(Tick::ALL, below);
+        builder.due.progress.raise(Tick::ALL, below);
         Ok(())
     }
 
     /// Keeps Java from the timers of a slot that it has rolled: in its own wheel only the newest record of each had a unit there.
     pub(super) fn mark_replaced(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
-        let mut open = OpenTick::new(Tick::new(time, false), slot);
+        let mut scan = TickScan::new(Tick::new(time, false), slot);
         // Twice, since an earlier record that was copied forward stands behind the one that replaces it.
-        for marks in [false, true] {
+        for is_marking_pass in [false, true] {
             let mut next = Some(slot.last).filter(|last| *last >= self.log.start());
-            while let Some(place) = next {
-                let unit = self.log.back(place)?;
-                let matters = if marks { !open.rolled.is_empty() } else { unit.is_rolled };
-                if matters
-                    && !(unit.is_recall || unit.is_far)
-                    && let Some(record) = self.record_of(&unit)?
+            while let Some(position) = next {
+                let unit = self.log.read_backward(position)?;
+                let is_relevant = if is_marking_pass { !scan.rolled.is_empty() } else { unit.is_rolled };
+                if is_relevant
+                    && !(unit.is_recall || unit.is_beyond_span)
+                    && let Some(record) = self.read_record(&unit)?
                 {
-                    if !marks {
-                        open.note(&record);
-                    } else if open.cancels(&record) {
-                        self.log.mark_done(place)?;
+                    if !is_marking_pass {
+                        scan.track_cancellations(&record);
+                    } else if scan.cancels(&record) {
+                        self.log.mark_done(position)?;
                     }
                 }
                 next = unit.previous;
@@ -319,30 +319,30 @@ impl Wheel {
     }
 
     /// The record of a timer, unless it is another broker's to deliver. What POP keeps in timers speaks of this broker's queues and never escapes.
-    fn own_record(&mut self, unit: &Unit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
-        let stays = |record: &[u8]| {
+    fn deliverable_record(&mut self, unit: &TimerUnit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
+        let is_local_only = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
             topic.is_some_and(|topic| topic.starts_with(topic_name::REVIVE_LOG_PREFIX))
         };
-        Ok(self.record_of(unit)?.filter(|record| match delivery {
-            Delivery::Append => !self.escaped.covers(unit) || stays(record),
-            Delivery::Escape if stays(record) => {
-                self.leaves_out(unit);
+        Ok(self.read_record(unit)?.filter(|record| match delivery {
+            Delivery::Append => !self.escaped.covers(unit) || is_local_only(record),
+            Delivery::Escape if is_local_only(record) => {
+                self.leave_to_master(unit);
                 false
             }
             Delivery::Escape => true,
         }))
     }
 
-    fn record_of(&mut self, unit: &Unit) -> Result<Option<Bytes>, Error> {
-        let record = match self.view.shared.log.read(unit.physical, unit.size as usize, Patience::MayBlock) {
+    fn read_record(&mut self, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
+        let record = match self.view.shared.log.read(unit.physical, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
             read => read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical, true)),
         };
         if record.is_none() && !self.done.covers(unit.tick, unit.offset) {
             tracing::error!(position = %unit.physical, "the record of a timer is damaged or deleted");
-            self.lacks_some = true;
+            self.has_lost_timers = true;
         }
         Ok(record)
     }

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::slots::Slots;
-use super::unit::Unit;
+use super::unit::TimerUnit;
 use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
 use crate::store::read::view::View;
 
 /// Timers are counted by how soon they are due: between one of these and the one before it (Java: `TimerMetrics.timerDist`).
-pub const BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
+pub const DUE_BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
 /// Upper bounds by which the delays of timers are counted.
 pub const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_200];
 /// Of more topics, those in which nothing waits are forgotten.
@@ -34,15 +34,15 @@ pub struct TopicTimers {
 
 /// The wheel when it was last saved, or looked at.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct WheelMetrics {
     /// When that was.
-    pub taken: Now,
+    pub sampled_at: Now,
     /// Of all topics.
     pub all: TopicTimers,
     /// By the hash of the topic, which is all that a unit says of it.
     topics: BTreeMap<i32, TopicTimers>,
-    /// By [`BOUNDS_SECONDS`].
-    pub due_within: [i64; BOUNDS_SECONDS.len()],
+    /// By [`DUE_BOUNDS_SECONDS`].
+    pub due_within: [i64; DUE_BOUNDS_SECONDS.len()],
     /// Records a second that have entered the wheel since the look before.
     pub enqueue_rate: u64,
     /// Those that have left it.
@@ -59,9 +59,9 @@ pub struct Figures {
     pub checkpoint: Vec<u8>,
 }
 
-impl Figures {
+impl WheelMetrics {
     /// Those of these topics that have had timers.
-    pub fn of_topics<'t>(
+    pub fn for_topics<'t>(
         &self,
         topics: impl Iterator<Item = &'t Arc<str>>,
     ) -> impl Iterator<Item = (Arc<str>, TopicTimers)> {
@@ -85,11 +85,11 @@ impl Figures {
     }
 
     /// A unit is in the wheel; `is_new` when it was not before the start.
-    pub(super) fn entered(&mut self, unit: &Unit, is_new: bool) {
+    pub(super) fn on_enqueued(&mut self, unit: &TimerUnit, is_new: bool) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
             timers.waiting += weight(unit);
             if is_new {
-                let seconds = unit.tick.slot().since(unit.stored).max(0).unsigned_abs() / 1_000;
+                let seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 timers.enqueued += 1;
                 timers.delays[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < seconds)] += 1;
                 timers.delays_sum += seconds;
@@ -97,7 +97,7 @@ impl Figures {
         }
     }
 
-    pub(super) fn left(&mut self, unit: &Unit) {
+    pub(super) fn on_dequeued(&mut self, unit: &TimerUnit) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
             timers.waiting -= weight(unit);
             timers.dequeued += 1;
@@ -106,17 +106,17 @@ impl Figures {
 
     /// Adds what follows from the slots, and shows all of it to readers.
     pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, slot_max: i32) {
-        if let Some(before) = view.timers() {
-            let millis = now.steady.since(before.taken.steady).unsigned_abs().max(1);
+        if let Some(before) = view.timer_metrics() {
+            let millis = now.steady.since(before.sampled_at.steady).unsigned_abs().max(1);
             self.enqueue_rate = self.all.enqueued.saturating_sub(before.all.enqueued) * 1_000 / millis;
             self.dequeue_rate = self.all.dequeued.saturating_sub(before.all.dequeued) * 1_000 / millis;
         }
         if self.topics.len() > TOPICS_MAX {
             self.topics.retain(|_, timers| timers.waiting != 0);
         }
-        (self.taken, self.due_within, self.congested) = (now, Default::default(), Vec::new());
+        (self.sampled_at, self.due_within, self.congested) = (now, Default::default(), Vec::new());
         for (time, slot) in slots.iter() {
-            let bound = BOUNDS_SECONDS.partition_point(|seconds| now.wall.plus(seconds * 1_000) <= *time);
+            let bound = DUE_BOUNDS_SECONDS.partition_point(|seconds| now.wall.plus(seconds * 1_000) <= *time);
             if let Some(count) = self.due_within.get_mut(bound) {
                 *count += i64::from(slot.units);
             }
@@ -124,22 +124,22 @@ impl Figures {
                 self.congested.push(*time);
             }
         }
-        *view.shared.timers.figures.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
+        *view.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
     }
 }
 
-fn weight(unit: &Unit) -> i64 {
+fn weight(unit: &TimerUnit) -> i64 {
     if unit.is_recall { -1 } else { 1 }
 }
 
 /// What readers see of the wheel.
 #[derive(Default)]
-pub(in crate::store) struct Published {
-    figures: Mutex<Option<Arc<Figures>>>,
+pub(in crate::store) struct PublishedTimerState {
+    metrics: Mutex<Option<Arc<WheelMetrics>>>,
     delivered_until: AtomicI64,
 }
 
-impl Published {
+impl PublishedTimerState {
     pub(super) fn set_delivered_until(&self, time: Millis) {
         self.delivered_until.store(time.0, Ordering::Release);
     }
@@ -160,7 +160,7 @@ impl View {
 
     /// The figures of the timer wheel; none while there is no wheel.
     #[must_use]
-    pub fn timers(&self) -> Option<Arc<Figures>> {
-        self.shared.timers.figures.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn timer_metrics(&self) -> Option<Arc<WheelMetrics>> {
+        self.shared.timers.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -9,47 +9,47 @@
 
 use std::ops::ControlFlow;
 
-use super::unit::Unit;
+use super::unit::TimerUnit;
 use super::wheel::Wheel;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::store::Patience;
+use crate::store::ReadMode;
 use crate::store::commit_log::iter::walk;
 use crate::store::error::{Error, ReadError};
 
 /// The user's flag of a record of progress that stands before messages.
-pub const OPENS_BATCH: i32 = 1;
+pub const BATCH_START_FLAG: i32 = 1;
 
 /// What a message says of the timer at this position, and the other way round. It is negative, so no half message has it.
 #[must_use]
-pub fn origin(position: PhysicalOffset) -> PhysicalOffset {
+pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
 }
 
 impl Wheel {
     /// Counts the timers of a torn batch as done.
-    pub(super) fn finish_torn(&mut self) -> Result<(), Error> {
-        let Some(opening) = self.open_batch else { return Ok(()) };
+    pub(super) fn recover_torn_batch(&mut self) -> Result<(), Error> {
+        let Some(batch_start) = self.open_batch else { return Ok(()) };
         let mut timers = Vec::new();
-        let end = walk(&self.view.shared, opening, self.view.dispatched(), |record| {
-            match origin(record.prepared_transaction_offset) {
+        let end = walk(&self.view.shared, batch_start, self.view.dispatched(), |record| {
+            match timer_backlink(record.prepared_transaction_offset) {
                 timer if timer.0 >= 0 => timers.push(timer),
-                _ if record.physical_offset == opening => {}
+                _ if record.physical_offset == batch_start => {}
                 _ => return ControlFlow::Break(()),
             }
             ControlFlow::Continue(())
         })?;
-        self.has_read(end);
+        self.note_dependency(end);
         for timer in timers {
-            let record = match self.view.record_at(timer, Patience::MayBlock) {
+            let record = match self.view.record_at(timer, ReadMode::Blocking) {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
             // The copy of a delayed message names its original in the same field.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
             // Those of a tick are taken in their order.
-            if let Some(unit) = record.and_then(|record| Unit::of(&record, self.options.precision_millis)) {
+            if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis)) {
                 self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);
             }
         }

@@ -38,62 +38,62 @@ impl Tick {
     }
 
     /// When the time of all its timers has come.
-    pub(super) fn due(self, precision_millis: i64) -> Millis {
+    pub(super) fn due_time(self, precision_millis: i64) -> Millis {
         self.slot().plus(if self.is_late() { precision_millis } else { precision_millis / 2 })
     }
 }
 
 /// For each tick, the place in the timer topic below which its timers are done with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct TimerProgress {
     /// The place from each tick on, in their order; 0 before the first. Neighbours differ.
     steps: Vec<(Tick, QueueOffset)>,
 }
 
-impl Progress {
-    pub(super) fn below(&self, tick: Tick) -> QueueOffset {
-        let begun = &self.steps[..self.steps.partition_point(|(from, _)| *from <= tick)];
-        begun.last().map_or(QueueOffset(0), |(_, below)| *below)
+impl TimerProgress {
+    pub(super) fn done_below(&self, tick: Tick) -> QueueOffset {
+        let started = &self.steps[..self.steps.partition_point(|(from, _)| *from <= tick)];
+        started.last().map_or(QueueOffset(0), |(_, below)| *below)
     }
 
     pub(super) fn covers(&self, tick: Tick, offset: QueueOffset) -> bool {
-        offset < self.below(tick)
+        offset < self.done_below(tick)
     }
 
     /// The timers of these ticks are done with below a place.
     pub(super) fn raise(&mut self, ticks: Range<Tick>, below: QueueOffset) {
         if !ticks.is_empty() {
-            self.merge(&Progress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
+            self.merge(&TimerProgress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
         }
     }
 
     /// Done is what either says.
-    pub(super) fn merge(&mut self, other: &Progress) {
+    pub(super) fn merge(&mut self, other: &TimerProgress) {
         let mut ticks: Vec<Tick> = self.steps.iter().chain(&other.steps).map(|(from, _)| *from).collect();
         ticks.sort_unstable();
-        self.steps = ticks.into_iter().map(|tick| (tick, self.below(tick).max(other.below(tick)))).collect();
-        self.shorten();
+        self.steps = ticks.into_iter().map(|tick| (tick, self.done_below(tick).max(other.done_below(tick)))).collect();
+        self.coalesce();
     }
 
     /// Whether `other` has nothing to add.
-    pub(super) fn includes(&self, other: &Progress) -> bool {
-        self.steps.iter().chain(&other.steps).all(|(tick, _)| self.below(*tick) >= other.below(*tick))
+    pub(super) fn includes(&self, other: &TimerProgress) -> bool {
+        self.steps.iter().chain(&other.steps).all(|(tick, _)| self.done_below(*tick) >= other.done_below(*tick))
     }
 
     /// The timer topic ends here: later places will be those of other timers.
     pub(super) fn limit(&mut self, end: QueueOffset) {
         self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
-        self.shorten();
+        self.coalesce();
     }
 
     /// Nothing is done with from this tick on.
-    pub(super) fn forget_from(&mut self, tick: Tick) {
+    pub(super) fn clear_from(&mut self, tick: Tick) {
         self.steps.retain(|(from, _)| *from < tick);
         self.steps.push((tick, QueueOffset(0)));
-        self.shorten();
+        self.coalesce();
     }
 
-    fn shorten(&mut self) {
+    fn coalesce(&mut self) {
         let mut before = QueueOffset(0);
         self.steps.retain(|(_, below)| std::mem::replace(&mut before, *below) != *below);
     }
@@ -106,12 +106,12 @@ impl Progress {
 
     /// Reads that; none when it is of another form.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Progress> {
+    pub fn decode(bytes: &[u8]) -> Option<TimerProgress> {
         let step =
             |[from, below]: &[[u8; 8]; 2]| (Tick(i64::from_be_bytes(*from)), QueueOffset(i64::from_be_bytes(*below)));
         let steps: Vec<_> = bytes.as_chunks().0.as_chunks().0.iter().map(step).collect();
-        let is_whole = bytes.len() == steps.len() * 16 && steps.is_sorted_by(|one, next| one.0 < next.0);
-        is_whole.then_some(Progress { steps })
+        let is_valid = bytes.len() == steps.len() * 16 && steps.is_sorted_by(|one, next| one.0 < next.0);
+        is_valid.then_some(TimerProgress { steps })
     }
 }
 
@@ -125,8 +125,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn it_says_what_a_table_of_all_ticks_would(raises in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
-            let mut progress = Progress::default();
+        fn matches_a_naive_per_tick_table(raises in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
+            let mut progress = TimerProgress::default();
             for &(from, until, below) in &raises {
                 let before = progress.clone();
                 progress.raise(Tick(from)..Tick(until), QueueOffset(below));
@@ -136,14 +136,14 @@ mod tests {
             progress.limit(QueueOffset(end));
             for tick in 0..13 {
                 let raised = raises.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
-                prop_assert_eq!(progress.below(Tick(tick)).0, raised.map(|raise| raise.2.min(end)).max().unwrap_or(0));
+                prop_assert_eq!(progress.done_below(Tick(tick)).0, raised.map(|raise| raise.2.min(end)).max().unwrap_or(0));
             }
-            prop_assert_eq!(Progress::decode(&progress.encode()), Some(progress));
+            prop_assert_eq!(TimerProgress::decode(&progress.encode()), Some(progress));
         }
 
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in vec(any::<u8>(), 0..50)) {
-            prop_assert!(Progress::decode(&bytes).is_none_or(|progress| progress.encode() == bytes));
+        fn arbitrary_bytes_are_rejected_or_round_trip(bytes in vec(any::<u8>(), 0..50)) {
+            prop_assert!(TimerProgress::decode(&bytes).is_none_or(|progress| progress.encode() == bytes));
         }
     }
 }

@@ -9,18 +9,18 @@ use std::path::PathBuf;
 use bytes::Buf;
 
 use super::slots::{Slot, Slots};
-use super::unit::Place;
+use super::unit::TimerLogOffset;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::store::shared::Shared;
 
 /// Of one write. The allocator would keep a buffer for all of it, on each thread that has had one.
-const PIECE_BYTES: usize = 64 << 10;
+const WRITE_CHUNK_BYTES: usize = 64 << 10;
 
 /// What stands in the file before the slots.
 pub(super) struct Snapshot {
     /// The units that are counted in them.
-    pub(super) units: Range<Place>,
+    pub(super) units: Range<TimerLogOffset>,
     /// The record and the store time of the last one.
     pub(super) newest: (PhysicalOffset, Millis),
     /// Timers that wait, by the hash of their topic.
@@ -31,18 +31,18 @@ impl Snapshot {
     /// Returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
         let Snapshot { units, newest, waiting } = self;
-        let mut head = vec![units.start.0, units.end.0, newest.0.0, newest.1.0, waiting.len() as i64];
-        head.extend(waiting.iter().flat_map(|(topic, count)| [i64::from(*topic), *count]));
-        let (path, len) = (path(shared), 8 * (head.len() + 6 * slots.len()));
-        let mut numbers = head.into_iter().chain(slots.iter().flat_map(|(time, slot)| {
+        let mut header = vec![units.start.0, units.end.0, newest.0.0, newest.1.0, waiting.len() as i64];
+        header.extend(waiting.iter().flat_map(|(topic, count)| [i64::from(*topic), *count]));
+        let (path, len) = (path(shared), 8 * (header.len() + 6 * slots.len()));
+        let mut fields = header.into_iter().chain(slots.iter().flat_map(|(time, slot)| {
             [time.0, slot.first.0, slot.last.0, slot.units.into(), slot.ends[0].0, slot.ends[1].0]
         }));
         disk.remove(&path)?;
         let (file, mut checksum) = (disk.open(&path, OpenMode::Create { len: len as u64 })?, crc32fast::Hasher::new());
-        for at in (0..len as u64).step_by(PIECE_BYTES) {
-            let piece: Vec<u8> = numbers.by_ref().take(PIECE_BYTES / 8).flat_map(i64::to_be_bytes).collect();
-            checksum.update(&piece);
-            file.write_all_at(at, &piece)?;
+        for at in (0..len as u64).step_by(WRITE_CHUNK_BYTES) {
+            let chunk: Vec<u8> = fields.by_ref().take(WRITE_CHUNK_BYTES / 8).flat_map(i64::to_be_bytes).collect();
+            checksum.update(&chunk);
+            file.write_all_at(at, &chunk)?;
         }
         file.sync()?;
         Ok(checksum.finalize())
@@ -53,11 +53,11 @@ impl Snapshot {
         let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next = || rest.try_get_i64().ok();
-        let (units, newest) = (Place(next()?)..Place(next()?), (PhysicalOffset(next()?), Millis(next()?)));
+        let (units, newest) = (TimerLogOffset(next()?)..TimerLogOffset(next()?), (PhysicalOffset(next()?), Millis(next()?)));
         let waiting = (0..next()?).map(|_| Some((next()?.try_into().ok()?, next()?))).collect::<Option<_>>()?;
         let mut slots = Slots::new();
         while let Some(time) = next() {
-            let (first, last, units) = (Place(next()?), Place(next()?), next()?.try_into().ok()?);
+            let (first, last, units) = (TimerLogOffset(next()?), TimerLogOffset(next()?), next()?.try_into().ok()?);
             slots.insert(Millis(time), Slot { first, last, units, ends: [next()?, next()?].map(QueueOffset) });
         }
         Some((Snapshot { units, newest, waiting }, slots))

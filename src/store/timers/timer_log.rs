@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::unit::{MAGIC_AT, MAGIC_DONE, Place, UNIT_BYTES, Unit};
+use super::unit::{MAGIC_AT, MAGIC_DONE, TimerLogOffset, UNIT_BYTES, TimerUnit};
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::record::BLANK_MAGIC;
 use crate::store::error::Error;
@@ -16,8 +16,8 @@ use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
 use crate::store::shared::Shared;
 
-pub(super) const FOLDER: &str = "timerlog";
-const UNIT: i64 = UNIT_BYTES as i64;
+pub(super) const DIR_NAME: &str = "timerlog";
+const UNIT_LEN: i64 = UNIT_BYTES as i64;
 /// What ends a file.
 const BLANK_BYTES: i64 = 16;
 /// Units of one read on the way forward, and back along a chain, whose units may lie far apart.
@@ -31,10 +31,10 @@ pub(super) struct TimerLog {
     dir: PathBuf,
     file_bytes: i64,
     /// What the files hold.
-    saved: Range<Place>,
+    saved: Range<TimerLogOffset>,
     unsaved: Vec<u8>,
     /// What was read last, and from where.
-    window: (Place, Vec<u8>),
+    window: (TimerLogOffset, Vec<u8>),
 }
 
 impl TimerLog {
@@ -43,9 +43,9 @@ impl TimerLog {
         shared: &Shared,
         disk: &dyn Disk,
         file_bytes: i64,
-        needed: Range<Place>,
+        needed: Range<TimerLogOffset>,
     ) -> Result<TimerLog, Error> {
-        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(FOLDER));
+        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(DIR_NAME));
         let mut log =
             TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), window: Default::default() };
         let end = log.saved.end;
@@ -57,14 +57,14 @@ impl TimerLog {
                 _ => {}
             }
         }
-        let mut start = log.base_of(Place(end.0 + file_bytes - 1));
+        let mut start = log.base_of(TimerLogOffset(end.0 + file_bytes - 1));
         while bases.contains(&(start - file_bytes)) {
             start -= file_bytes;
         }
         if start > log.saved.start.0 {
-            return Err(log.damaged(log.saved.start));
+            return Err(log.corruption_error(log.saved.start));
         }
-        log.saved.start = Place(start);
+        log.saved.start = TimerLogOffset(start);
         if log.base_of(end) < end.0 {
             log.with_file("erase the end of", end, |file, at| file.zero(at, file_bytes.unsigned_abs() - at))?;
         }
@@ -72,29 +72,29 @@ impl TimerLog {
     }
 
     /// Where the next unit goes.
-    pub(super) fn end(&self) -> Place {
-        Place(self.saved.end.0 + self.unsaved.len() as i64)
+    pub(super) fn end(&self) -> TimerLogOffset {
+        TimerLogOffset(self.saved.end.0 + self.unsaved.len() as i64)
     }
 
     /// The first unit whose file is still there.
-    pub(super) fn start(&self) -> Place {
+    pub(super) fn start(&self) -> TimerLogOffset {
         self.saved.start
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.unsaved.len() < UNSAVED_BYTES_MAX
     }
 
     /// The place of the unit that follows.
-    pub(super) fn after(&self, place: Place) -> Place {
-        let (next, file_end) = (place.0 + UNIT, self.base_of(place) + self.file_bytes);
-        Place(if next + UNIT + BLANK_BYTES > file_end { file_end } else { next })
+    pub(super) fn next_position(&self, position: TimerLogOffset) -> TimerLogOffset {
+        let (next, file_end) = (position.0 + UNIT_LEN, self.base_of(position) + self.file_bytes);
+        TimerLogOffset(if next + UNIT_LEN + BLANK_BYTES > file_end { file_end } else { next })
     }
 
-    pub(super) fn push(&mut self, unit: &Unit) {
-        let place = self.end();
+    pub(super) fn push(&mut self, unit: &TimerUnit) {
+        let position = self.end();
         unit.encode(&mut self.unsaved);
-        let rest = self.after(place).0 - self.end().0;
+        let rest = self.next_position(position).0 - self.end().0;
         if rest > 0 {
             self.unsaved.put_int(rest, 4);
             self.unsaved.put_i64(0);
@@ -104,31 +104,31 @@ impl TimerLog {
     }
 
     /// A unit, for who goes on with the next one.
-    pub(super) fn forward(&mut self, place: Place) -> Result<Unit, Error> {
-        self.read(place, place.0..place.0 + READ_AHEAD_UNITS * UNIT)
+    pub(super) fn read_forward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
+        self.read(position, position.0..position.0 + READ_AHEAD_UNITS * UNIT_LEN)
     }
 
     /// A unit, for who follows its chain; that ends where the files do.
-    pub(super) fn back(&mut self, place: Place) -> Result<Unit, Error> {
-        let unit = self.read(place, place.0 - READ_BEHIND_UNITS * UNIT..place.0 + UNIT)?;
-        Ok(Unit { previous: unit.previous.filter(|previous| (self.saved.start..place).contains(previous)), ..unit })
+    pub(super) fn read_backward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
+        let unit = self.read(position, position.0 - READ_BEHIND_UNITS * UNIT_LEN..position.0 + UNIT_LEN)?;
+        Ok(TimerUnit { previous: unit.previous.filter(|previous| (self.saved.start..position).contains(previous)), ..unit })
     }
 
-    fn read(&mut self, place: Place, around: Range<i64>) -> Result<Unit, Error> {
-        let within =
-            |start: Place, bytes: &[u8]| bytes.get(usize::try_from(place.0 - start.0).ok()?..)?.first_chunk().copied();
-        let mut found = within(self.saved.end, &self.unsaved).or_else(|| within(self.window.0, &self.window.1));
-        if found.is_none() && self.saved.contains(&place) {
-            let base = self.base_of(place);
+    fn read(&mut self, position: TimerLogOffset, around: Range<i64>) -> Result<TimerUnit, Error> {
+        let unit_in =
+            |start: TimerLogOffset, bytes: &[u8]| bytes.get(usize::try_from(position.0 - start.0).ok()?..)?.first_chunk().copied();
+        let mut found = unit_in(self.saved.end, &self.unsaved).or_else(|| unit_in(self.window.0, &self.window.1));
+        if found.is_none() && self.saved.contains(&position) {
+            let base = self.base_of(position);
             let (from, to) =
-                (Place(around.start.max(base)), around.end.min(base + self.file_bytes).min(self.saved.end.0));
+                (TimerLogOffset(around.start.max(base)), around.end.min(base + self.file_bytes).min(self.saved.end.0));
             let mut bytes = std::mem::take(&mut self.window.1);
             bytes.resize(len(to - from.0), 0);
             self.with_file("read", from, |file, at| file.read_exact_at(at, &mut bytes))?;
-            found = within(from, &bytes);
+            found = unit_in(from, &bytes);
             self.window = (from, bytes);
         }
-        found.as_ref().and_then(Unit::decode).ok_or_else(|| self.damaged(place))
+        found.as_ref().and_then(TimerUnit::decode).ok_or_else(|| self.corruption_error(position))
     }
 
     /// Makes all units durable. Whether a file was completed.
@@ -139,9 +139,9 @@ impl TimerLog {
             if base == from.0 {
                 self.create(disk, base)?;
             }
-            let (piece, more) = rest.split_at(rest.len().min(len(base + self.file_bytes - from.0)));
-            self.with_file("write", from, |file, at| file.write_all_at(at, piece).and_then(|()| file.sync()))?;
-            (from, rest) = (Place(base + self.file_bytes), more);
+            let (chunk, more) = rest.split_at(rest.len().min(len(base + self.file_bytes - from.0)));
+            self.with_file("write", from, |file, at| file.write_all_at(at, chunk).and_then(|()| file.sync()))?;
+            (from, rest) = (TimerLogOffset(base + self.file_bytes), more);
         }
         let completed = self.base_of(self.saved.end) < self.base_of(self.end());
         (self.saved.end, self.unsaved) = (self.end(), Vec::new());
@@ -159,23 +159,23 @@ impl TimerLog {
     }
 
     /// Keeps Java from delivering a unit that is saved.
-    pub(super) fn mark_done(&self, place: Place) -> Result<(), Error> {
-        self.with_file("write", place, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
+    pub(super) fn mark_done(&self, position: TimerLogOffset) -> Result<(), Error> {
+        self.with_file("write", position, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
     }
 
     pub(super) fn file_units(&self) -> usize {
-        len(self.file_bytes / UNIT)
+        len(self.file_bytes / UNIT_LEN)
     }
 
-    pub(super) fn has_file_before(&self, place: Place) -> bool {
-        self.saved.start.0 + self.file_bytes < place.0
+    pub(super) fn has_file_before(&self, position: TimerLogOffset) -> bool {
+        self.saved.start.0 + self.file_bytes < position.0
     }
 
     /// Deletes the files that end before a place. The last one stays, by which Java finds the end.
-    pub(super) fn delete_before(&mut self, place: Place) -> Result<(), Error> {
-        while self.has_file_before(place) {
+    pub(super) fn delete_before(&mut self, position: TimerLogOffset) -> Result<(), Error> {
+        while self.has_file_before(position) {
             let base = self.saved.start.0;
-            self.saved.start = Place(base + self.file_bytes);
+            self.saved.start = TimerLogOffset(base + self.file_bytes);
             self.files.remove(FileId::Timer(base), &self.path_of(base))?;
             self.files.sync_dir(&self.dir)?;
         }
@@ -185,23 +185,23 @@ impl TimerLog {
     fn with_file(
         &self,
         action: &'static str,
-        place: Place,
+        position: TimerLogOffset,
         work: impl FnOnce(&dyn File, u64) -> std::io::Result<()>,
     ) -> Result<(), Error> {
-        let base = self.base_of(place);
+        let base = self.base_of(position);
         let file = match self.files.cached(FileId::Timer(base)) {
             Some(file) => file,
             None => self.files.get(FileId::Timer(base), &self.path_of(base), OpenMode::Existing)?,
         };
-        work(&*file, (place.0 - base).unsigned_abs()).map_err(|error| Error::io(action, &self.path_of(base))(error))
+        work(&*file, (position.0 - base).unsigned_abs()).map_err(|error| Error::io(action, &self.path_of(base))(error))
     }
 
-    fn damaged(&self, place: Place) -> Error {
-        Error::TimerLogDamaged { path: self.path_of(self.base_of(place)) }
+    fn corruption_error(&self, position: TimerLogOffset) -> Error {
+        Error::TimerLogCorrupt { path: self.path_of(self.base_of(position)) }
     }
 
-    fn base_of(&self, place: Place) -> i64 {
-        place.0 - place.0 % self.file_bytes
+    fn base_of(&self, position: TimerLogOffset) -> i64 {
+        position.0 - position.0 % self.file_bytes
     }
 
     fn path_of(&self, base: i64) -> PathBuf {

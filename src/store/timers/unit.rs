@@ -22,17 +22,17 @@ const MAGIC_DELETE: i32 = 4;
 /// Java passes over a deletion whose record names nothing to delete.
 pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
 /// So many slots ahead the wheel reaches: seven days of seconds, as in Java.
-pub(super) const REACH_SLOTS: i64 = 7 * 24 * 3_600;
+pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
 
 /// A byte position in the timer log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(pub(super) i64);
+pub(super) struct TimerLogOffset(pub(super) i64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unit {
-    pub(super) previous: Option<Place>,
+pub(super) struct TimerUnit {
+    pub(super) previous: Option<TimerLogOffset>,
     pub(super) tick: Tick,
-    pub(super) stored: Millis,
+    pub(super) store_time: Millis,
     pub(super) offset: QueueOffset,
     pub(super) physical: PhysicalOffset,
     pub(super) size: u32,
@@ -40,42 +40,42 @@ pub(super) struct Unit {
     /// It takes another timer of its slot back.
     pub(super) is_recall: bool,
     /// Its time is beyond the reach of the wheel: at its tick it is only appended again.
-    pub(super) is_far: bool,
+    pub(super) is_beyond_span: bool,
     /// Java has appended it again: it stands for the earlier records of the same message.
     pub(super) is_rolled: bool,
 }
 
-impl Unit {
+impl TimerUnit {
     /// Of a record of the timer topic; none when it has no slot. It follows from the record alone, so all copies of a log agree on it.
-    pub(super) fn of(record: &RecordView<'_>, precision_millis: i64) -> Option<Unit> {
-        let (given, stored) = (timer::Properties::of(record.properties), record.store_timestamp);
+    pub(super) fn from_record(record: &RecordView<'_>, precision_millis: i64) -> Option<TimerUnit> {
+        let (properties, store_time) = (timer::Properties::parse(record.properties), record.store_timestamp);
         // One that was taken with another precision is rather late than early.
-        let slot = timer::slot_of(Millis(given.slot?.parse().ok()?).plus(precision_millis), precision_millis);
-        let reach = timer::slot_of(stored, precision_millis).plus(REACH_SLOTS * precision_millis);
-        let (is_recall, is_far) = (given.recalls.is_some(), slot > reach);
-        let is_early = given.time(stored).is_some_and(|time| time <= Tick::new(slot, false).due(precision_millis));
-        Some(Unit {
+        let slot = timer::slot_of(Millis(properties.slot?.parse().ok()?).plus(precision_millis), precision_millis);
+        let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
+        let (is_recall, is_beyond_span) = (properties.recalls.is_some(), slot > last_slot);
+        let is_early = properties.delivery_time(store_time).is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
+        Some(TimerUnit {
             previous: None,
             // A recall is needed until all of its slot is delivered.
-            tick: Tick::new(slot.min(reach), is_recall || !is_early),
-            stored,
+            tick: Tick::new(slot.min(last_slot), is_recall || !is_early),
+            store_time,
             offset: record.queue_offset,
             physical: record.physical_offset,
             size: u32::try_from(record.bytes.len()).ok()?,
-            topic_hash: given.topic.map_or(0, java_hash::string_hash),
+            topic_hash: properties.topic.map_or(0, java_hash::string_hash),
             is_recall,
-            is_far,
-            is_rolled: given.rolled.is_some(),
+            is_beyond_span,
+            is_rolled: properties.rolled.is_some(),
         })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let (start, slot) = (out.len(), self.tick.slot());
-        let delay = i32::try_from(slot.since(self.stored)).unwrap_or(0);
-        let flags = [self.tick.is_late(), self.is_recall, self.is_far, self.is_rolled];
+        let delay = i32::try_from(slot.since(self.store_time)).unwrap_or(0);
+        let flags = [self.tick.is_late(), self.is_recall, self.is_beyond_span, self.is_rolled];
         out.put_uint(UNIT_BYTES as u64, 4);
-        out.put_i64(self.previous.map_or(-1, |place| place.0));
-        out.put_i32(MAGIC + MAGIC_ROLL * i32::from(self.is_far) + MAGIC_DELETE * i32::from(self.is_recall));
+        out.put_i64(self.previous.map_or(-1, |position| position.0));
+        out.put_i32(MAGIC + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
         out.put_i64(slot.0 - i64::from(delay));
         out.put_i32(delay);
         out.put_i64(self.physical.0);
@@ -86,19 +86,19 @@ impl Unit {
     }
 
     /// None when it is damaged.
-    pub(super) fn decode(bytes: &[u8; UNIT_BYTES]) -> Option<Unit> {
-        let (mut fields, stated) = bytes.split_last_chunk()?;
-        if *stated != checksum(fields) || fields.get_uint(4) != UNIT_BYTES as u64 {
+    pub(super) fn decode(bytes: &[u8; UNIT_BYTES]) -> Option<TimerUnit> {
+        let (mut fields, stored_checksum) = bytes.split_last_chunk()?;
+        if *stored_checksum != checksum(fields) || fields.get_uint(4) != UNIT_BYTES as u64 {
             return None;
         }
-        let (previous, _magic, stored, delay) =
+        let (previous, _magic, store_time, delay) =
             (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
         let (physical, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
         let bits = fields.get_uint(6).cast_signed();
-        let [is_late, is_recall, is_far, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
-        let (previous, offset) = ((previous >= 0).then_some(Place(previous)), QueueOffset(bits >> 4));
-        let tick = Tick::new(stored.plus(delay.into()), is_late);
-        Some(Unit { previous, tick, stored, offset, physical, size, topic_hash, is_recall, is_far, is_rolled })
+        let [is_late, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
+        let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(bits >> 4));
+        let tick = Tick::new(store_time.plus(delay.into()), is_late);
+        Some(TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled })
     }
 }
 
@@ -117,22 +117,22 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn a_unit_comes_back_unless_a_bit_of_it_changes(
+        fn a_unit_round_trips_and_bit_flips_are_detected(
             numbers in proptest::array::uniform4(0..1_i64 << 44),
             (size, topic_hash, delay) in any::<(u32, i32, i32)>(),
             flags: [bool; 5],
             bit in 0..UNIT_BYTES * 8,
         ) {
             let ([previous, slot, offset, physical], [is_chained, is_late, is_recall, is_far, is_rolled]) = (numbers, flags);
-            let (previous, tick) = (is_chained.then_some(Place(previous)), Tick::new(Millis(slot), is_late));
+            let (previous, tick) = (is_chained.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_late));
             let (stored, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
-            let unit = Unit { previous, tick, stored, offset, physical, size, topic_hash, is_recall, is_far, is_rolled };
+            let unit = TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled };
             let mut bytes = Vec::new();
             unit.encode(&mut bytes);
             let mut bytes: [u8; UNIT_BYTES] = bytes.try_into().unwrap();
-            prop_assert_eq!(Unit::decode(&bytes), Some(unit));
+            prop_assert_eq!(TimerUnit::decode(&bytes), Some(unit));
             bytes[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(Unit::decode(&bytes), (bit / 32 == MAGIC_AT / 4).then_some(unit));
+            prop_assert_eq!(TimerUnit::decode(&bytes), (bit / 32 == MAGIC_AT / 4).then_some(unit));
         }
     }
 }

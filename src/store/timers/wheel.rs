@@ -2,16 +2,16 @@
 
 use std::ops::RangeInclusive;
 
-use super::checkpoint::{Checkpoint, Escaped, Heard};
+use super::checkpoint::{TimerCheckpointFile, EscapedProgress, ExternalProgress};
 use super::delivery_gaps;
-use super::dequeue::OpenTick;
-use super::metrics::Figures;
-use super::partial_batch::OPENS_BATCH;
-use super::progress::{Progress, Tick};
+use super::dequeue::TickScan;
+use super::metrics::WheelMetrics;
+use super::partial_batch::BATCH_START_FLAG;
+use super::progress::{TimerProgress, Tick};
 use super::slots::{self, Slot, Slots};
 use super::snapshot::Snapshot;
 use super::timer_log::TimerLog;
-use super::unit::{Place, Unit};
+use super::unit::{TimerLogOffset, TimerUnit};
 use crate::config::Timers;
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset, millis};
@@ -20,11 +20,11 @@ use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
 use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
-use crate::store::{Patience, Range, Run, RunEntry, RunLimit, View};
+use crate::store::{ReadMode, Range, QueueScan, ScanEntry, ScanLimit, View};
 
 /// What one read of the timer topic takes, and the reads of one step.
-const RUN: RunLimit = RunLimit { messages: 2_048, bytes: 512 << 10 };
-const STEP_RUNS: usize = 8;
+const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
+const SCANS_PER_STEP: usize = 8;
 /// Units that one step goes through for one purpose.
 pub(super) const STEP_UNITS: usize = 32 << 10;
 /// The last record of progress says all; those before it stand in when it is damaged.
@@ -32,7 +32,7 @@ const PROGRESS_RECORDS: i64 = 4;
 /// So often the figures of a wheel are renewed in which timers only wait.
 const IDLE_MILLIS: i64 = 10_000;
 /// Changes that a Java master may have counted after this slave last heard of it: one a second.
-const LEAD_OF_ACTING: i64 = 60;
+const ACTING_MASTER_VERSION_LEAD: i64 = 60;
 /// A snapshot is written when so many units for each slot have come or gone: it costs less than they did.
 const SNAPSHOT_CHANGES: usize = 2;
 /// And so often for each file of the timer log at most.
@@ -46,44 +46,44 @@ pub(super) struct Wheel {
     pub(super) log: TimerLog,
     pub(super) slots: Slots,
     /// The first unit that is not in `slots` yet, after a start.
-    loaded: Place,
+    loaded: TimerLogOffset,
     /// The first timer without a unit, and the record and store time of the one before it.
     pub(super) indexed: QueueOffset,
     newest: (PhysicalOffset, Millis),
     /// Where the timer topic ended at a time, until that is indexed.
-    goal: Option<(QueueOffset, Millis)>,
+    index_target: Option<(QueueOffset, Millis)>,
     /// All that was confirmed at this time is indexed.
     pub(super) horizon: Option<Millis>,
     /// What the log says is done, and the first record of progress that was not read.
-    logged: Progress,
+    logged: TimerProgress,
     pub(super) next_progress: QueueOffset,
     /// Where the last one stands, if messages and another one are to follow it.
     pub(super) open_batch: Option<PhysicalOffset>,
     /// That, what was heard, and what has expired.
-    pub(super) done: Progress,
-    pub(super) escaped: Escaped,
+    pub(super) done: TimerProgress,
+    pub(super) escaped: EscapedProgress,
     /// It has met a timer that is damaged.
-    pub(super) lacks_some: bool,
+    pub(super) has_lost_timers: bool,
     /// The oldest unit that may not be done with.
-    pub(super) oldest: Place,
-    oldest_unit: Option<Unit>,
+    pub(super) oldest: TimerLogOffset,
+    oldest_unit: Option<TimerUnit>,
     /// Chains of slots that are over, whose units are still counted.
-    finished: Vec<RangeInclusive<Place>>,
+    finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
     /// Ticks that take more than one step.
-    pub(super) open: Vec<OpenTick>,
-    checkpoint: Checkpoint,
-    figures: Figures,
+    pub(super) open: Vec<TickScan>,
+    checkpoint: TimerCheckpointFile,
+    metrics: WheelMetrics,
     /// Units that have come or gone since the last snapshot.
-    changes: usize,
+    changes_since_snapshot: usize,
     is_dirty: bool,
     saved_at: Option<Moment>,
     /// What it needs of the log after a crash.
-    pub(super) need: Need,
+    pub(super) pin: TimerRetentionPin,
 }
 
 /// What a wheel needs of the commit log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Need {
+pub(super) struct TimerRetentionPin {
     /// Nothing below this.
     pub(super) from: PhysicalOffset,
     /// Nothing at all while the timer topic ends here.
@@ -92,43 +92,43 @@ pub(super) struct Need {
 
 impl Wheel {
     /// Goes on with the files, or begins them anew when they are `damaged`, Java's, or of other options.
-    pub(super) fn open(view: View, disk: &dyn Disk, options: Timers, damaged: bool) -> Result<Wheel, Error> {
-        let (shared, form) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
-        let mut checkpoint = Checkpoint::load(shared, disk)?;
-        if damaged || checkpoint.form != form {
+    pub(super) fn open(view: View, disk: &dyn Disk, options: Timers, is_corrupt: bool) -> Result<Wheel, Error> {
+        let (shared, format) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
+        let mut checkpoint = TimerCheckpointFile::load(shared, disk)?;
+        if is_corrupt || checkpoint.format != format {
             checkpoint = checkpoint.without_log(shared);
             checkpoint.save(shared, disk)?;
             slots::delete(disk, &shared.options.store.root)?;
-            checkpoint.form = form;
+            checkpoint.format = format;
         }
         let mut wheel = Wheel {
             log: TimerLog::open(
                 shared,
                 disk,
                 options.log_file_bytes,
-                checkpoint.oldest..Place(checkpoint.java.log_flushed),
+                checkpoint.oldest..TimerLogOffset(checkpoint.java.log_flushed),
             )?,
             slots: Slots::new(),
             loaded: checkpoint.oldest,
             indexed: QueueOffset(checkpoint.java.queue_offset),
             newest: Default::default(),
-            goal: None,
+            index_target: None,
             horizon: None,
-            logged: Progress::default(),
+            logged: TimerProgress::default(),
             next_progress: QueueOffset(0),
             open_batch: None,
-            done: checkpoint.heard.clone(),
-            escaped: Escaped::own(checkpoint.remarks.escaped.clone()),
-            lacks_some: false,
+            done: checkpoint.external.clone(),
+            escaped: EscapedProgress::local(checkpoint.exceptions.escaped.clone()),
+            has_lost_timers: false,
             oldest: checkpoint.oldest,
             oldest_unit: None,
-            finished: Vec::new(),
+            finished_chains: Vec::new(),
             open: Vec::new(),
-            figures: Figures::default(),
-            changes: 0,
+            metrics: WheelMetrics::default(),
+            changes_since_snapshot: 0,
             is_dirty: true,
             saved_at: None,
-            need: Need::default(),
+            pin: TimerRetentionPin::default(),
             checkpoint,
             options,
             view,
@@ -139,12 +139,12 @@ impl Wheel {
 
     /// Goes back to the snapshot, if all units since then are still there.
     fn restore(&mut self, disk: &dyn Disk) {
-        if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot, &self.view.shared, disk)
+        if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.log.start()
         {
             (self.oldest, self.loaded) = (snapshot.units.start, snapshot.units.end);
             (self.slots, self.newest) = (slots, snapshot.newest);
-            self.figures.restore(&snapshot.waiting);
+            self.metrics.restore(&snapshot.waiting);
         }
     }
 
@@ -156,116 +156,116 @@ impl Wheel {
             return Ok(true);
         }
         self.index(now)?;
-        Ok(self.sweep(now)? || !self.awaits_confirmation() && (self.goal.is_some() || self.horizon != Some(now)))
+        Ok(self.sweep(now)? || !self.awaits_confirmation() && (self.index_target.is_some() || self.horizon != Some(now)))
     }
 
     /// Whether all is indexed but records that are written and not confirmed yet.
     pub(super) fn awaits_confirmation(&self) -> bool {
-        self.goal.is_some() && self.indexed >= self.queue().max
+        self.index_target.is_some() && self.indexed >= self.timer_queue_range().max
     }
 
     /// Whether confirmed timers wait to be indexed.
     fn is_catching_up(&self) -> bool {
-        self.goal.is_some() && !self.awaits_confirmation()
+        self.index_target.is_some() && !self.awaits_confirmation()
     }
 
     /// The timers below this place are done with whatever their time: they were copied forward, or have expired.
-    fn done_everywhere(&self) -> QueueOffset {
-        self.done.below(Tick::new(Millis(i64::MAX), false))
+    fn done_in_all_ticks(&self) -> QueueOffset {
+        self.done.done_below(Tick::new(Millis(i64::MAX), false))
     }
 
     /// Whether a unit is a recall that has no newer copy.
-    fn is_last_copy_of_recall(&self, unit: &Unit) -> bool {
-        unit.is_recall && !unit.is_far && unit.offset >= self.done_everywhere()
+    fn is_last_copy_of_recall(&self, unit: &TimerUnit) -> bool {
+        unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_in_all_ticks()
     }
 
     /// Whether a unit is a recall that delivery has passed and that is still needed: a timer that was copied forward stands behind its recall.
-    pub(super) fn is_lingering_recall(&self, unit: &Unit) -> bool {
-        let slot_waits = || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.waits(unit.tick, &self.done));
+    pub(super) fn is_lingering_recall(&self, unit: &TimerUnit) -> bool {
+        let slot_has_pending = || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
         self.is_last_copy_of_recall(unit)
             && self.done.covers(unit.tick, unit.offset)
-            && (self.is_catching_up() || slot_waits())
+            && (self.is_catching_up() || slot_has_pending())
     }
 
     pub(super) fn is_loaded(&self) -> bool {
         self.loaded >= self.log.end()
     }
 
-    fn queue(&self) -> Range {
+    fn timer_queue_range(&self) -> Range {
         self.view.queue_range(WHEEL_TIMER, QueueId(0))
     }
 
-    fn read(&mut self, topic: &str, from: QueueOffset) -> Result<Run, Error> {
-        match self.view.read_run(topic, QueueId(0), from, RUN, Patience::MayBlock) {
-            Ok(run) => {
-                self.has_read(run.entries.last().map(|last| last.physical + 1).unwrap_or_default());
-                Ok(run)
+    fn read(&mut self, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
+        match self.view.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
+            Ok(scan) => {
+                self.note_dependency(scan.entries.last().map(|last| last.physical + 1).unwrap_or_default());
+                Ok(scan)
             }
             Err(ReadError::Failed(error)) => Err(error),
-            Err(ReadError::WouldBlock) => Ok(Run { entries: Vec::new(), next: from }),
+            Err(ReadError::WouldBlock) => Ok(QueueScan { entries: Vec::new(), next: from }),
         }
     }
 
     /// It depends on the records that begin below this from now on.
-    pub(super) fn has_read(&mut self, end: PhysicalOffset) {
+    pub(super) fn note_dependency(&mut self, end: PhysicalOffset) {
         self.checkpoint.position = self.checkpoint.position.max(end);
     }
 
     fn read_progress(&mut self) -> Result<(), Error> {
         let end = self.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
-        let run = self.read(TIMER_PROGRESS, self.next_progress.max(end + -PROGRESS_RECORDS))?;
-        for record in run.entries.iter().filter_map(record_of) {
-            self.logged.merge(&Progress::decode(record.body).unwrap_or_default());
-            self.open_batch = (record.flag == OPENS_BATCH).then_some(record.physical_offset);
+        let scan = self.read(TIMER_PROGRESS, self.next_progress.max(end + -PROGRESS_RECORDS))?;
+        for record in scan.entries.iter().filter_map(parse_record) {
+            self.logged.merge(&TimerProgress::decode(record.body).unwrap_or_default());
+            self.open_batch = (record.flag == BATCH_START_FLAG).then_some(record.physical_offset);
             self.is_dirty = true;
         }
-        self.next_progress = run.next;
+        self.next_progress = scan.next;
         self.done.merge(&self.logged);
-        self.done.raise(Tick::ALL, self.queue().min);
+        self.done.raise(Tick::ALL, self.timer_queue_range().min);
         Ok(())
     }
 
-    pub(super) fn hear(&mut self, Heard { mut progress, escaped, version, last_read }: Heard) {
-        self.checkpoint.remarks.close_gaps(last_read);
-        self.escaped.merge(&escaped, self.queue().max);
-        let own = &mut self.checkpoint.java.version;
-        *own = version.map_or(*own, |version| version.max(*own));
-        progress.limit(self.queue().max);
+    pub(super) fn apply_external(&mut self, ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress) {
+        self.checkpoint.exceptions.close_gaps(last_read);
+        self.escaped.merge(&escaped, self.timer_queue_range().max);
+        let local_version = &mut self.checkpoint.java.version;
+        *local_version = version.map_or(*local_version, |version| version.max(*local_version));
+        progress.limit(self.timer_queue_range().max);
         if self.done.includes(&progress) {
             return;
         }
         // A Java master that comes back takes the checkpoint of a slave unless its own has counted further, as it may have before it went.
-        let own = &mut self.checkpoint.java.version;
-        own.counter = own.counter.saturating_add(if version.is_some() { 0 } else { LEAD_OF_ACTING });
+        let local_version = &mut self.checkpoint.java.version;
+        local_version.counter = local_version.counter.saturating_add(if version.is_some() { 0 } else { ACTING_MASTER_VERSION_LEAD });
         self.done.merge(&progress);
-        self.checkpoint.heard.merge(&progress);
+        self.checkpoint.external.merge(&progress);
         self.is_dirty = true;
         // Nothing but the checkpoint remembers what a slave has delivered.
         self.saved_at = self.saved_at.filter(|_| version.is_some());
     }
 
     /// This slave leaves a timer to its master.
-    pub(super) fn leaves_out(&mut self, unit: &Unit) {
-        delivery_gaps::include(&mut self.checkpoint.remarks.left, unit.tick.slot());
+    pub(super) fn leave_to_master(&mut self, unit: &TimerUnit) {
+        delivery_gaps::extend_range(&mut self.checkpoint.exceptions.left_to_master, unit.tick.slot());
     }
 
     /// It leads, so what it has left to its master is its own. Whether it has to be opened anew for that: the units are gone.
-    pub(super) fn takes_back(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
-        if self.checkpoint.remarks.left.is_empty() || self.logged.includes(&self.checkpoint.heard) {
-            self.checkpoint.remarks.left = Millis(0)..Millis(0);
+    pub(super) fn reclaim_left_timers(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
+        if self.checkpoint.exceptions.left_to_master.is_empty() || self.logged.includes(&self.checkpoint.external) {
+            self.checkpoint.exceptions.left_to_master = Millis(0)..Millis(0);
             return Ok(false);
         }
         let mut checkpoint = self.checkpoint.clone().without_log(&self.view.shared);
-        let left = std::mem::take(&mut checkpoint.remarks.left);
-        checkpoint.remarks.escaped.merge(&checkpoint.heard);
-        checkpoint.heard.forget_from(Tick::new(left.start, false));
+        let left_to_master = std::mem::take(&mut checkpoint.exceptions.left_to_master);
+        checkpoint.exceptions.escaped.merge(&checkpoint.external);
+        checkpoint.external.clear_from(Tick::new(left_to_master.start, false));
         checkpoint.save(&self.view.shared, disk)?;
         Ok(true)
     }
 
     /// Whether the last record of progress says less than is known here.
     pub(super) fn has_unlogged(&self) -> bool {
-        self.open_batch.is_some() || !self.logged.includes(&self.checkpoint.heard)
+        self.open_batch.is_some() || !self.logged.includes(&self.checkpoint.external)
     }
 
     fn load(&mut self) -> Result<(), Error> {
@@ -273,79 +273,79 @@ impl Wheel {
             if self.is_loaded() {
                 break;
             }
-            let unit = self.log.forward(self.loaded)?;
+            let unit = self.log.read_forward(self.loaded)?;
             // It began a chain, so the earlier ones of its slot were done with.
             if unit.previous.is_none()
                 && let Some(slot) = self.slots.remove(&unit.tick.slot())
             {
-                self.finish(slot);
+                self.finish_slot(slot);
             }
-            self.enter(&unit, false);
+            self.add_to_slot(&unit, false);
         }
         Ok(())
     }
 
     fn index(&mut self, now: Millis) -> Result<(), Error> {
         // A recall that a leader has taken in time counts, however long its disk or its group need to confirm it.
-        let shown = self.queue().max;
-        let taken = self.view.next_number(WHEEL_TIMER, QueueId(0)).max(shown);
-        let (end, time) = self.goal.map_or((taken, now), |(end, time)| (end.min(taken), time));
-        for _ in 0..STEP_RUNS {
-            if self.indexed >= end.min(shown) || !self.log.has_room() {
+        let visible_end = self.timer_queue_range().max;
+        let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
+        let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
+        for _ in 0..SCANS_PER_STEP {
+            if self.indexed >= end.min(visible_end) || !self.log.has_capacity() {
                 break;
             }
-            let run = self.read(WHEEL_TIMER, self.indexed)?;
-            for entry in &run.entries {
-                match record_of(entry).and_then(|record| Unit::of(&record, self.options.precision_millis)) {
+            let scan = self.read(WHEEL_TIMER, self.indexed)?;
+            for entry in &scan.entries {
+                match parse_record(entry).and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis)) {
                     Some(unit) => {
-                        self.remark(&unit);
-                        let previous = self.enter(&unit, true);
-                        self.log.push(&Unit { previous, ..unit });
+                        self.record_exceptions(&unit);
+                        let previous = self.add_to_slot(&unit, true);
+                        self.log.push(&TimerUnit { previous, ..unit });
                         self.indexed = entry.offset + 1;
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
                         tracing::error!(position = %entry.physical, "a timer is damaged or has no time, and is passed over");
-                        self.lacks_some |= entry.record.is_none();
+                        self.has_lost_timers |= entry.record.is_none();
                     }
                 }
             }
-            (self.indexed, self.is_dirty) = (run.next, true);
+            (self.indexed, self.is_dirty) = (scan.next, true);
         }
-        self.goal = (self.indexed < end).then_some((end, time));
-        if self.goal.is_none() {
+        self.index_target = (self.indexed < end).then_some((end, time));
+        if self.index_target.is_none() {
             self.horizon = Some(time);
         }
         Ok(())
     }
 
-    fn remark(&mut self, unit: &Unit) {
-        let remarks = &mut self.checkpoint.remarks;
+    fn record_exceptions(&mut self, unit: &TimerUnit) {
+        let exceptions = &mut self.checkpoint.exceptions;
         // The copy began behind some timers, or they are damaged. They were stored before this one.
         if unit.offset > self.indexed {
-            delivery_gaps::include(&mut remarks.unseen, unit.stored.plus(self.options.delay_max_millis));
+            delivery_gaps::extend_range(&mut exceptions.not_replicated, unit.store_time.plus(self.options.delay_max_millis));
         }
         if unit.is_rolled {
-            delivery_gaps::include(&mut remarks.rolled, unit.tick.slot());
+            delivery_gaps::extend_range(&mut exceptions.rolled, unit.tick.slot());
         }
     }
 
     /// Adds the unit at `loaded` to its slot, and returns the one before it there. One that is done with begins no slot, unless it is a recall whose
     /// timer may still follow.
-    fn enter(&mut self, unit: &Unit, is_new: bool) -> Option<Place> {
-        let (place, time) = (self.loaded, unit.tick.slot());
-        (self.loaded, self.newest) = (self.log.after(place), (unit.physical, unit.stored));
-        self.changes += 1;
+    fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
+        let (position, time) = (self.loaded, unit.tick.slot());
+        (self.loaded, self.newest) = (self.log.next_position(position), (unit.physical, unit.store_time));
+        self.changes_since_snapshot += 1;
         if self.done.covers(unit.tick, unit.offset)
             && !self.slots.contains_key(&time)
             && !self.is_last_copy_of_recall(unit)
         {
             return None;
         }
-        self.figures.entered(unit, is_new);
-        let slot = self.slots.entry(time).or_insert(Slot::new(place));
-        let previous = Some(slot.last).filter(|last| *last < place);
-        slot.add(place, unit);
+        self.metrics.on_enqueued(unit, is_new);
+        let slot = self.slots.entry(time).or_insert(Slot::new(position));
+        let previous = Some(slot.last).filter(|last| *last < position);
+        slot.add(position, unit);
         previous
     }
 
@@ -354,61 +354,61 @@ impl Wheel {
         let mut units_left = STEP_UNITS;
         self.oldest_unit = None;
         while self.oldest < self.log.end() {
-            let unit = self.log.forward(self.oldest)?;
+            let unit = self.log.read_forward(self.oldest)?;
             if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.is_lingering_recall(&unit) {
                 self.oldest_unit = Some(unit);
                 break;
             }
             if let Some(slot) = self.slots.get_mut(&unit.tick.slot()).filter(|slot| slot.first <= self.oldest) {
                 slot.units -= 1;
-                self.figures.left(&unit);
+                self.metrics.on_dequeued(&unit);
             }
-            (self.oldest, self.is_dirty, units_left) = (self.log.after(self.oldest), true, units_left - 1);
+            (self.oldest, self.is_dirty, units_left) = (self.log.next_position(self.oldest), true, units_left - 1);
         }
         while !self.is_catching_up()
-            && self.first_slot_ends().is_some_and(|end| end <= now)
+            && self.first_slot_end().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
-            self.finish(slot);
+            self.finish_slot(slot);
         }
         while units_left > 0
-            && let Some(chain) = self.finished.pop()
+            && let Some(chain) = self.finished_chains.pop()
         {
-            let unit = self.log.back(*chain.end())?;
-            self.figures.left(&unit);
-            self.finished
+            let unit = self.log.read_backward(*chain.end())?;
+            self.metrics.on_dequeued(&unit);
+            self.finished_chains
                 .extend(unit.previous.filter(|previous| chain.contains(previous)).map(|last| *chain.start()..=last));
             (self.is_dirty, units_left) = (true, units_left - 1);
         }
-        self.changes += STEP_UNITS - units_left;
+        self.changes_since_snapshot += STEP_UNITS - units_left;
         Ok(units_left == 0)
     }
 
-    fn finish(&mut self, slot: Slot) {
-        self.finished.extend(Some(slot.first.max(self.oldest)..=slot.last).filter(|chain| !chain.is_empty()));
+    fn finish_slot(&mut self, slot: Slot) {
+        self.finished_chains.extend(Some(slot.first.max(self.oldest)..=slot.last).filter(|chain| !chain.is_empty()));
         self.is_dirty = true;
     }
 
     /// When the oldest slot is over, if nothing waits in it. Later ones stay as long as it does, because Java goes on with all of them.
-    fn first_slot_ends(&self) -> Option<Millis> {
+    fn first_slot_end(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
-        let waits = [false, true].into_iter().any(|is_late| slot.waits(Tick::new(*time, is_late), &self.done));
-        (!waits).then(|| time.plus(self.options.precision_millis))
+        let has_pending = [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
+        (!has_pending).then(|| time.plus(self.options.precision_millis))
     }
 
     /// When the next timer is to be delivered.
     pub(super) fn next_due(&self) -> Option<Millis> {
-        let (tick, _) = slots::next_waiting(&self.slots, Tick::ALL.start, &self.done)?;
-        Some(tick.due(self.options.precision_millis))
+        let (tick, _) = slots::next_pending(&self.slots, Tick::ALL.start, &self.done)?;
+        Some(tick.due_time(self.options.precision_millis))
     }
 
     /// See [`View::timers_delivered_until`].
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(horizon) = self.horizon else { return Millis(0) };
-        let waiting = slots::next_waiting(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
+        let waiting = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
         // What a slave has left to its master counts as done here, but has not come.
-        let left = Some(&self.checkpoint.remarks.left).filter(|left| !left.is_empty()).map(|left| left.start);
-        waiting.into_iter().chain(left).chain(self.goal.map(|_| horizon)).min().unwrap_or(Millis(i64::MAX))
+        let left_to_master = Some(&self.checkpoint.exceptions.left_to_master).filter(|left_to_master| !left_to_master.is_empty()).map(|left_to_master| left_to_master.start);
+        waiting.into_iter().chain(left_to_master).chain(self.index_target.map(|_| horizon)).min().unwrap_or(Millis(i64::MAX))
     }
 
     /// Where the record of the oldest timer lies.
@@ -417,14 +417,14 @@ impl Wheel {
     }
 
     /// When there is something to sweep, to save or to show.
-    pub(super) fn next_upkeep(&self, now: Now) -> Option<Moment> {
-        let sweep = self.first_slot_ends().map(|end| now.steady.plus(end.since(now.wall)));
+    pub(super) fn next_maintenance(&self, now: Now) -> Option<Moment> {
+        let sweep = self.first_slot_end().map(|end| now.steady.plus(end.since(now.wall)));
         sweep.into_iter().chain(self.next_save()).min()
     }
 
     fn next_save(&self) -> Option<Moment> {
-        let Some(saved_at) = self.saved_at.filter(|_| self.log.has_room()) else { return Some(Moment(0)) };
-        let is_empty = self.slots.is_empty() && self.figures.enqueue_rate + self.figures.dequeue_rate == 0;
+        let Some(saved_at) = self.saved_at.filter(|_| self.log.has_capacity()) else { return Some(Moment(0)) };
+        let is_empty = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
         match self.is_dirty {
             true => Some(saved_at.plus(millis(self.options.flush_interval))),
             false => (!is_empty).then(|| saved_at.plus(IDLE_MILLIS)),
@@ -432,7 +432,7 @@ impl Wheel {
     }
 
     /// Saves and shows it, if that is due.
-    pub(super) fn keep(&mut self, disk: &dyn Disk, now: Now) -> Result<(), Error> {
+    pub(super) fn save_and_publish_if_due(&mut self, disk: &dyn Disk, now: Now) -> Result<(), Error> {
         if !self.is_loaded() || self.next_save().is_none_or(|at| now.steady < at) {
             return Ok(());
         }
@@ -440,11 +440,11 @@ impl Wheel {
         if self.is_dirty {
             self.save(disk, now.wall)?;
         }
-        self.figures.enqueue_lag = (self.queue().max - self.indexed).max(0);
-        self.figures.enqueue_lag_millis = self.goal.map_or(0, |_| now.wall.since(self.newest.1).max(0));
-        self.figures.dequeue_lag_millis = self.next_due().map_or(0, |due| now.wall.since(due).max(0));
-        self.figures.checkpoint = self.checkpoint.answer(self.queue().min);
-        self.figures.publish(&self.view, now, &self.slots, self.options.slot_max);
+        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.indexed).max(0);
+        self.metrics.enqueue_lag_millis = self.index_target.map_or(0, |_| now.wall.since(self.newest.1).max(0));
+        self.metrics.dequeue_lag_millis = self.next_due().map_or(0, |due| now.wall.since(due).max(0));
+        self.metrics.checkpoint = self.checkpoint.encode_response(self.timer_queue_range().min);
+        self.metrics.publish(&self.view, now, &self.slots, self.options.slot_max);
         Ok(())
     }
 
@@ -453,12 +453,12 @@ impl Wheel {
         if flushed < position {
             sync_log(&self.view.shared, flushed, position)?;
         }
-        self.need = match self.oldest_record() {
-            Some(from) => Need { from, idle_at: None },
-            None => Need { from: self.newest.0, idle_at: Some(self.indexed) },
+        self.pin = match self.oldest_record() {
+            Some(from) => TimerRetentionPin { from, idle_at: None },
+            None => TimerRetentionPin { from: self.newest.0, idle_at: Some(self.indexed) },
         };
         let has_completed_file = self.log.save(disk)?;
-        self.renew_snapshot(disk);
+        self.refresh_snapshot(disk);
         let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
         let (java, present) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java.last_read = self.slots.keys().next().map_or(present, |first| present.min(*first));
@@ -470,36 +470,36 @@ impl Wheel {
         if has_completed_file {
             slots::save(&self.slots, disk, &shared.options.store.root, precision)?;
         }
-        if self.finished.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
+        if self.finished_chains.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
     }
 
     /// Writes a snapshot when a start would have much to add to the last one, or files are to go that this needs.
-    fn renew_snapshot(&mut self, disk: &dyn Disk) {
-        let worth = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
-        if !self.finished.is_empty() || self.changes <= worth && !self.log.has_file_before(self.oldest) {
+    fn refresh_snapshot(&mut self, disk: &dyn Disk) {
+        let threshold = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
+        if !self.finished_chains.is_empty() || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest) {
             return;
         }
-        self.changes = 0;
+        self.changes_since_snapshot = 0;
         let snapshot =
-            Snapshot { units: self.oldest..self.loaded, newest: self.newest, waiting: self.figures.waiting() };
+            Snapshot { units: self.oldest..self.loaded, newest: self.newest, waiting: self.metrics.waiting() };
         match snapshot.save(&self.slots, &self.view.shared, disk) {
-            Ok(checksum) => self.checkpoint.snapshot = checksum,
+            Ok(checksum) => self.checkpoint.snapshot_checksum = checksum,
             Err(error) => tracing::warn!(%error, "config/timerslots is not written; the next start takes longer"),
         }
     }
 
     /// Keeps Java from timers that were copied forward and whose file is still there.
     fn mark_copied(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
-        let mut place = self.log.start();
-        while !offsets.is_empty() && place < self.log.end() {
-            let unit = self.log.forward(place)?;
+        let mut position = self.log.start();
+        while !offsets.is_empty() && position < self.log.end() {
+            let unit = self.log.read_forward(position)?;
             if unit.offset >= offsets.end {
                 break;
             }
             if unit.offset >= offsets.start {
-                self.log.mark_done(place)?;
+                self.log.mark_done(position)?;
             }
-            place = self.log.after(place);
+            position = self.log.next_position(position);
         }
         Ok(())
     }
@@ -510,22 +510,22 @@ impl Wheel {
             return Ok(());
         }
         self.save(disk, now)?;
-        let everywhere = self.done_everywhere();
-        self.mark_copied(self.queue().min..everywhere)?;
+        let done_in_all_ticks = self.done_in_all_ticks();
+        self.mark_copied(self.timer_queue_range().min..done_in_all_ticks)?;
         for (time, slot) in self.slots.iter() {
-            let is_begun =
-                [false, true].into_iter().any(|is_late| self.done.below(Tick::new(*time, is_late)) > everywhere);
-            let mut next = Some(slot.last).filter(|last| is_begun && *last >= self.log.start());
-            while let Some(place) = next {
-                let unit = self.log.back(place)?;
+            let is_partly_delivered =
+                [false, true].into_iter().any(|is_late| self.done.done_below(Tick::new(*time, is_late)) > done_in_all_ticks);
+            let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.log.start());
+            while let Some(position) = next {
+                let unit = self.log.read_backward(position)?;
                 if self.done.covers(unit.tick, unit.offset) {
-                    self.log.mark_done(place)?;
+                    self.log.mark_done(position)?;
                 }
                 next = unit.previous;
             }
         }
         slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)?;
-        let rolled = self.slots.iter().filter(|(time, _)| self.checkpoint.remarks.rolled.contains(time));
+        let rolled = self.slots.iter().filter(|(time, _)| self.checkpoint.exceptions.rolled.contains(time));
         let rolled: Vec<_> = rolled.map(|(time, slot)| (*time, *slot)).collect();
         let mut units = 0;
         for (time, slot) in rolled {
@@ -540,6 +540,6 @@ impl Wheel {
     }
 }
 
-fn record_of(entry: &RunEntry) -> Option<RecordView<'_>> {
+fn parse_record(entry: &ScanEntry) -> Option<RecordView<'_>> {
     RecordView::parse(entry.record.as_ref()?, BodyCrc::Trust).ok()
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::message::Shape;
+use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::units::{self, TimeUnit};
 
 /// Java's clients allow no more than this in one message, and brokers refuse it.
 const SIZE_MAX: usize = 4 * 1024 * 1024;
 /// Lanes of all connections together; each is a task.
-const LANES_MAX: usize = 65_536;
+const WORKERS_MAX: usize = 65_536;
 /// Where `mqcontainer` without a configuration has its NameServer.
-const NAMESRV: &str = "127.0.0.1:9876";
+const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
 /// Put load on any RocketMQ cluster and measure it
 ///
@@ -36,7 +36,7 @@ pub struct Arguments {
 #[derive(Subcommand, Clone, Debug)]
 pub(super) enum Command {
     #[command(flatten)]
-    Load(What),
+    Load(Workload),
     Colocated(colocated::Arguments),
 }
 
@@ -63,9 +63,9 @@ impl Arguments {
     }
 
     /// The NameServer that is asked when `--namesrv` was not given.
-    pub fn ask(&mut self, namesrv: Option<String>) {
+    pub fn set_default_namesrv(&mut self, namesrv: Option<String>) {
         if let Command::Load(
-            What::Send(SendArguments { shared, .. }) | What::Consume(ConsumeArguments { shared, .. }),
+            Workload::Send(SendArguments { shared, .. }) | Workload::Consume(ConsumeArguments { shared, .. }),
         ) = &mut self.command
         {
             shared.namesrv = shared.namesrv.take().or(namesrv);
@@ -75,7 +75,7 @@ impl Arguments {
 
 /// The two kinds of load.
 #[derive(Subcommand, Clone, Debug)]
-pub(super) enum What {
+pub(super) enum Workload {
     /// Send messages; latency is from request to answer
     #[command(after_help = EXAMPLES)]
     Send(SendArguments),
@@ -86,7 +86,7 @@ pub(super) enum What {
 
 /// Options of both.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Shared {
+pub(super) struct CommonArguments {
     /// The NameServer; several with ";", the first that answers is used. Default: the one of `mqcontainer` in this folder
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) namesrv: Option<String>,
@@ -100,11 +100,11 @@ pub(super) struct Shared {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(super) connections: u32,
     /// Measured time ("30s", "2m")
-    #[arg(long, default_value = "10s", value_parser = seconds)]
+    #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub(super) duration: Duration,
     /// Load before that, not counted. "steady": until the CPU that a message costs the servers of --server-pid stands still, after a million
     /// messages at least; Java compiles its code that long
-    #[arg(long, default_value = "3s", value_parser = warmup)]
+    #[arg(long, default_value = "3s", value_parser = parse_warmup)]
     pub(super) warmup: Warmup,
     /// Write the result as JSON
     #[arg(long, value_name = "FILE")]
@@ -113,7 +113,7 @@ pub(super) struct Shared {
     #[arg(long, value_name = "NAME")]
     pub(super) broker: Option<String>,
     /// Server processes on this machine as `pgrep` prints them, whose CPU per message, memory and threads are reported too, added up
-    #[arg(long, value_name = "PID", num_args = 1.., value_parser = pids)]
+    #[arg(long, value_name = "PID", num_args = 1.., value_parser = parse_pids)]
     pub(super) server_pid: Vec<Pids>,
 }
 
@@ -135,7 +135,7 @@ pub(super) enum Warmup {
     Steady,
 }
 
-impl Shared {
+impl CommonArguments {
     /// All processes of `--server-pid`, each once.
     pub(super) fn server_pids(&self) -> Vec<u32> {
         let mut pids: Vec<u32> = self.server_pid.iter().flat_map(|pids| pids.0.iter().copied()).collect();
@@ -146,7 +146,7 @@ impl Shared {
 
     /// Whom to ask.
     pub(super) fn namesrv(&self) -> &str {
-        self.namesrv.as_deref().unwrap_or(NAMESRV)
+        self.namesrv.as_deref().unwrap_or(DEFAULT_NAMESRV)
     }
 }
 
@@ -154,10 +154,10 @@ impl Shared {
 #[derive(Args, Clone, Debug)]
 pub(super) struct SendArguments {
     #[command(flatten)]
-    pub(super) shared: Shared,
+    pub(super) shared: CommonArguments,
     /// Bytes of a body, or a range ("1KiB", "100-4000")
-    #[arg(long, default_value = "1KiB", value_parser = sizes)]
-    pub(super) size: Sizes,
+    #[arg(long, default_value = "1KiB", value_parser = parse_sizes)]
+    pub(super) size: SizeRange,
     /// Requests in flight on each connection, in mode async
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) inflight: Option<u32>,
@@ -185,7 +185,7 @@ pub(super) struct SendArguments {
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConsumeArguments {
     #[command(flatten)]
-    pub(super) shared: Shared,
+    pub(super) shared: CommonArguments,
     /// Reads all queues itself, without sharing them with other members
     #[arg(long, default_value = "bench-consumer")]
     pub(super) group: String,
@@ -193,8 +193,8 @@ pub(super) struct ConsumeArguments {
     #[arg(long, default_value_t = 32, value_name = "MESSAGES", value_parser = clap::value_parser!(i32).range(1..=1024))]
     pub(super) batch: i32,
     /// Where a group without progress begins
-    #[arg(long, value_enum, default_value_t = From::First)]
-    pub(super) from: From,
+    #[arg(long, value_enum, default_value_t = StartPosition::First)]
+    pub(super) from: StartPosition,
     /// Stop when all that was there at the start is read; give --warmup 0s with it
     #[arg(long)]
     pub(super) drain: bool,
@@ -213,7 +213,7 @@ pub(super) enum Mode {
 
 /// Where to begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum From {
+pub(super) enum StartPosition {
     /// The oldest message kept.
     First,
     /// What comes from now on.
@@ -222,15 +222,15 @@ pub(super) enum From {
 
 /// Bytes of a body, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sizes {
+pub(super) struct SizeRange {
     pub(super) min: usize,
     pub(super) max: usize,
 }
 
 impl SendArguments {
     /// Requests in flight per connection.
-    pub(super) fn lanes_per_connection(&self) -> Result<u32, Error> {
-        let lanes = match (self.mode, self.inflight) {
+    pub(super) fn workers_per_connection(&self) -> Result<u32, Error> {
+        let workers = match (self.mode, self.inflight) {
             (Mode::Sync | Mode::Oneway, None | Some(1)) => 1,
             (Mode::Sync | Mode::Oneway, Some(_)) => {
                 return Err(Error::Arguments(
@@ -239,17 +239,17 @@ impl SendArguments {
             }
             (Mode::Async, inflight) => inflight.unwrap_or(64),
         };
-        Ok(lanes)
+        Ok(workers)
     }
 
     /// Requests in flight to all brokers.
-    pub(super) fn lanes(&self, brokers: usize) -> Result<usize, Error> {
-        let lanes = self.lanes_per_connection()? as usize * self.shared.connections as usize * brokers;
-        if lanes > LANES_MAX {
-            let what = "--connections times --inflight times the brokers";
-            return Err(Error::Arguments(format!("{what} is {lanes}, more than {LANES_MAX}")));
+    pub(super) fn workers(&self, brokers: usize) -> Result<usize, Error> {
+        let workers = self.workers_per_connection()? as usize * self.shared.connections as usize * brokers;
+        if workers > WORKERS_MAX {
+            let formula = "--connections times --inflight times the brokers";
+            return Err(Error::Arguments(format!("{formula} is {workers}, more than {WORKERS_MAX}")));
         }
-        Ok(lanes)
+        Ok(workers)
     }
 
     /// The rate in requests a second; `None` for the closed loop.
@@ -263,8 +263,8 @@ impl SendArguments {
     }
 
     /// What requests look like.
-    pub(super) fn shape(&self) -> Shape {
-        Shape { queues: self.shared.queues, batch: self.batch, sizes: self.size, send_time: self.send_time }
+    pub(super) fn shape(&self) -> RequestShape {
+        RequestShape { queues: self.shared.queues, batch: self.batch, sizes: self.size, send_time: self.send_time }
     }
 
     /// Names of the topics.
@@ -291,7 +291,7 @@ impl SendArguments {
     }
 }
 
-fn pids(text: &str) -> Result<Pids, String> {
+fn parse_pids(text: &str) -> Result<Pids, String> {
     let words = text.split(|character: char| character == ',' || character.is_whitespace());
     let pids: Result<Vec<u32>, _> = words.filter(|word| !word.is_empty()).map(str::parse).collect();
     match pids {
@@ -301,11 +301,11 @@ fn pids(text: &str) -> Result<Pids, String> {
     }
 }
 
-fn warmup(text: &str) -> Result<Warmup, String> {
-    if text == "steady" { Ok(Warmup::Steady) } else { seconds(text).map(Warmup::Time) }
+fn parse_warmup(text: &str) -> Result<Warmup, String> {
+    if text == "steady" { Ok(Warmup::Steady) } else { parse_duration(text).map(Warmup::Time) }
 }
 
-pub(super) fn seconds(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     let millis = units::parse_time(text, TimeUnit::Millis).filter(|_| text.ends_with(char::is_alphabetic));
     let millis = millis.or_else(|| units::parse_time(text, TimeUnit::Seconds)?.checked_mul(1_000));
     millis
@@ -314,11 +314,11 @@ pub(super) fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a time such as 30s, 2m or 500ms".into())
 }
 
-fn sizes(text: &str) -> Result<Sizes, String> {
+fn parse_sizes(text: &str) -> Result<SizeRange, String> {
     let size = |text: &str| units::parse_bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
     let (min, max) = text.split_once('-').unwrap_or((text, text));
     match (size(min.trim()), size(max.trim())) {
-        (Some(min), Some(max)) if 1 <= min && min <= max && max <= SIZE_MAX => Ok(Sizes { min, max }),
+        (Some(min), Some(max)) if 1 <= min && min <= max && max <= SIZE_MAX => Ok(SizeRange { min, max }),
         _ => Err(format!("expected bytes such as 1KiB, or a range such as 100-4000, from 1 to {SIZE_MAX}")),
     }
 }
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn sizes_are_one_number_or_a_range() {
         let check = |text: &str, expected: Option<(usize, usize)>| {
-            assert_eq!(sizes(text).ok().map(|sizes| (sizes.min, sizes.max)), expected, "{text}");
+            assert_eq!(parse_sizes(text).ok().map(|sizes| (sizes.min, sizes.max)), expected, "{text}");
         };
         check("1024", Some((1024, 1024)));
         check("1KiB", Some((1024, 1024)));
@@ -343,9 +343,9 @@ mod tests {
     }
 
     #[test]
-    fn processes_are_what_pgrep_prints() {
+    fn pids_are_parsed_from_pgrep_output() {
         let check = |text: &str, expected: Option<&[u32]>| {
-            assert_eq!(pids(text).ok().map(|pids| pids.0), expected.map(<[u32]>::to_vec), "{text:?}");
+            assert_eq!(parse_pids(text).ok().map(|pids| pids.0), expected.map(<[u32]>::to_vec), "{text:?}");
         };
         check("12", Some(&[12]));
         check("12\n345\n", Some(&[12, 345]));
@@ -356,9 +356,9 @@ mod tests {
     }
 
     #[test]
-    fn times_are_seconds_unless_they_say_else() {
+    fn durations_default_to_seconds() {
         let check = |text: &str, millis: Option<u64>| {
-            assert_eq!(seconds(text).ok(), millis.map(Duration::from_millis), "{text}");
+            assert_eq!(parse_duration(text).ok(), millis.map(Duration::from_millis), "{text}");
         };
         check("30", Some(30_000));
         check("30s", Some(30_000));

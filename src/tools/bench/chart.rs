@@ -2,56 +2,56 @@
 
 use std::fmt::Write as _;
 
-use super::figures::show;
+use super::figures::format_number;
 
 /// What stands in a panel.
 pub trait Draw {
     /// Draws it with its upper left corner there.
-    fn draw(&self, out: &mut String, legend: &[Mark], origin: (f64, f64));
+    fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64));
 }
 
 /// One figure of everything compared.
-pub struct Panel {
+pub struct BarPanel {
     pub title: String,
     pub unit: &'static str,
-    /// [`LESS`] or [`MORE`].
+    /// [`LESS_IS_BETTER`] or [`MORE_IS_BETTER`].
     pub better: &'static str,
     /// In the order of the legend; `None` where it was not measured.
     pub bars: Vec<Option<f64>>,
 }
 
 /// One figure of everything compared over a growing load or number.
-pub struct Curves {
+pub struct LinePanel {
     pub title: String,
     pub unit: &'static str,
     /// What stands below each point.
-    pub places: Vec<String>,
+    pub x_labels: Vec<String>,
     /// In the order of the legend: for each place the middle with the least and the greatest value; `None` where it was not measured.
     pub lines: Vec<Vec<Option<(f64, f64, f64)>>>,
 }
 
-pub const LESS: &str = "less is better";
-pub const MORE: &str = "more is better";
+pub const LESS_IS_BETTER: &str = "less is better";
+pub const MORE_IS_BETTER: &str = "more is better";
 
 /// All panels and what belongs to all of them.
-pub struct Picture<P = Panel> {
+pub struct Chart<P = BarPanel> {
     pub title: String,
-    pub legend: Vec<Mark>,
+    pub legend: Vec<LegendEntry>,
     pub panels: Vec<P>,
     /// Where it was measured.
     pub source: String,
 }
 
 /// Who a bar belongs to.
-pub struct Mark {
+pub struct LegendEntry {
     pub name: String,
     pub colour: &'static str,
 }
 
 /// Those that have no colour of their own.
-pub fn marks<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<Mark> {
+pub fn default_legend<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<LegendEntry> {
     let colours = [BLUE, LIGHT_BLUE, ORANGE, GREY].into_iter().cycle();
-    names.into_iter().zip(colours).map(|(name, colour)| Mark { name: name.to_owned(), colour }).collect()
+    names.into_iter().zip(colours).map(|(name, colour)| LegendEntry { name: name.to_owned(), colour }).collect()
 }
 
 pub const BLUE: &str = "#2f6fb0";
@@ -61,33 +61,33 @@ pub const GREY: &str = "#8a8a8a";
 pub const GREEN: &str = "#3f8a5b";
 pub const LIGHT_GREEN: &str = "#9ccbae";
 const COLUMNS: usize = 3;
-const PANEL: (f64, f64) = (300.0, 210.0);
+const PANEL_SIZE: (f64, f64) = (300.0, 210.0);
 /// Inside a panel: where the bars stand.
-const PLOT: (f64, f64, f64, f64) = (54.0, 46.0, 230.0, 130.0);
+const PLOT_AREA: (f64, f64, f64, f64) = (54.0, 46.0, 230.0, 130.0);
 /// Of the legend: its first line, a line, a letter and what is around a name.
-const LEGEND: (f64, f64, f64, f64) = (38.0, 18.0, 6.5, 40.0);
+const LEGEND_LAYOUT: (f64, f64, f64, f64) = (38.0, 18.0, 6.5, 40.0);
 const TICKS: u32 = 4;
 
-impl<P: Draw> Picture<P> {
+impl<P: Draw> Chart<P> {
     pub fn svg(&self) -> String {
-        let width = PANEL.0 * as_f64(COLUMNS);
-        let places = self.places(width);
-        let top = places.last().map_or(0.0, |place| place.1) + 26.0;
-        let height = top + PANEL.1 * as_f64(self.panels.len().div_ceil(COLUMNS)) + 28.0;
+        let width = PANEL_SIZE.0 * as_f64(COLUMNS);
+        let positions = self.legend_positions(width);
+        let top = positions.last().map_or(0.0, |position| position.1) + 26.0;
+        let height = top + PANEL_SIZE.1 * as_f64(self.panels.len().div_ceil(COLUMNS)) + 28.0;
         let mut out = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
              font-family=\"sans-serif\" font-size=\"12\" fill=\"#222\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
         );
         text(&mut out, 16.0, 24.0, "start", 16.0, &self.title);
-        for (mark, (x, y)) in self.legend.iter().zip(places) {
-            rect(&mut out, (x, y, 12.0, 12.0), mark.colour);
-            text(&mut out, x + 18.0, y + 10.0, "start", 12.0, &mark.name);
+        for (entry, (x, y)) in self.legend.iter().zip(positions) {
+            rect(&mut out, (x, y, 12.0, 12.0), entry.colour);
+            text(&mut out, x + 18.0, y + 10.0, "start", 12.0, &entry.name);
         }
         for (index, panel) in self.panels.iter().enumerate() {
             panel.draw(
                 &mut out,
                 &self.legend,
-                (PANEL.0 * as_f64(index % COLUMNS), top + PANEL.1 * as_f64(index / COLUMNS)),
+                (PANEL_SIZE.0 * as_f64(index % COLUMNS), top + PANEL_SIZE.1 * as_f64(index / COLUMNS)),
             );
         }
         text(&mut out, 16.0, height - 12.0, "start", 10.0, &self.source);
@@ -96,68 +96,68 @@ impl<P: Draw> Picture<P> {
     }
 
     /// Where each name of the legend begins: one after the other, on a new line when one is full.
-    fn places(&self, width: f64) -> Vec<(f64, f64)> {
-        let (top, line, letter, around) = LEGEND;
+    fn legend_positions(&self, width: f64) -> Vec<(f64, f64)> {
+        let (top, line, char_width, padding) = LEGEND_LAYOUT;
         let mut next = (16.0, top);
-        let place = |mark: &Mark| {
-            let length = letter * as_f64(mark.name.chars().count()) + around;
+        let position = |entry: &LegendEntry| {
+            let length = char_width * as_f64(entry.name.chars().count()) + padding;
             if next.0 + length > width {
                 next = (16.0, next.1 + line);
             }
-            let place = next;
+            let position = next;
             next.0 += length;
-            place
+            position
         };
-        self.legend.iter().map(place).collect()
+        self.legend.iter().map(position).collect()
     }
 }
 
-impl Draw for Panel {
-    fn draw(&self, out: &mut String, legend: &[Mark], origin: (f64, f64)) {
-        let (left, top, width, height) = (origin.0 + PLOT.0, origin.1 + PLOT.1, PLOT.2, PLOT.3);
+impl Draw for BarPanel {
+    fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64)) {
+        let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
         let better = self.better;
         let unit = if self.unit.is_empty() { better.to_owned() } else { format!("{} ({better})", self.unit) };
-        let scale = frame(out, origin, (&self.title, &unit), self.bars.iter().flatten().copied().fold(0.0, f64::max));
+        let scale = draw_axes(out, origin, (&self.title, &unit), self.bars.iter().flatten().copied().fold(0.0, f64::max));
         let slot = width / as_f64(self.bars.len());
-        for (index, (value, mark)) in self.bars.iter().zip(legend).enumerate() {
+        for (index, (value, entry)) in self.bars.iter().zip(legend).enumerate() {
             let x = left + slot * as_f64(index) + slot * 0.2;
             let Some(value) = value else { continue };
             let bar = height * value / scale;
-            rect(out, (x, top + height - bar, slot * 0.6, bar), mark.colour);
-            text(out, x + slot * 0.3, top + height - bar - 4.0, "middle", 11.0, &short(*value));
+            rect(out, (x, top + height - bar, slot * 0.6, bar), entry.colour);
+            text(out, x + slot * 0.3, top + height - bar - 4.0, "middle", 11.0, &bar_label(*value));
         }
     }
 }
 
-impl Draw for Curves {
-    fn draw(&self, out: &mut String, legend: &[Mark], origin: (f64, f64)) {
-        let (left, top, width, height) = (origin.0 + PLOT.0, origin.1 + PLOT.1, PLOT.2, PLOT.3);
+impl Draw for LinePanel {
+    fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64)) {
+        let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
         let highest = self.lines.iter().flatten().flatten().map(|point| point.2).fold(0.0, f64::max);
-        let scale = frame(out, origin, (&self.title, self.unit), highest);
-        let slot = width / as_f64(self.places.len().max(1));
-        let x = |place: usize| left + slot * (as_f64(place) + 0.5);
+        let scale = draw_axes(out, origin, (&self.title, self.unit), highest);
+        let slot = width / as_f64(self.x_labels.len().max(1));
+        let x = |index: usize| left + slot * (as_f64(index) + 0.5);
         let y = |value: f64| top + height * (1.0 - value / scale);
-        for (place, name) in self.places.iter().enumerate() {
-            text(out, x(place), top + height + 14.0, "middle", 10.0, name);
+        for (index, name) in self.x_labels.iter().enumerate() {
+            text(out, x(index), top + height + 14.0, "middle", 10.0, name);
         }
-        for (line, mark) in self.lines.iter().zip(legend) {
+        for (line, entry) in self.lines.iter().zip(legend) {
             let points: Vec<_> =
-                line.iter().enumerate().filter_map(|(place, point)| point.map(|point| (x(place), point))).collect();
+                line.iter().enumerate().filter_map(|(index, point)| point.map(|point| (x(index), point))).collect();
             let path: Vec<String> =
-                points.iter().map(|(x, (middle, ..))| format!("{x:.1},{:.1}", y(*middle))).collect();
-            let colour = mark.colour;
+                points.iter().map(|(x, (median, ..))| format!("{x:.1},{:.1}", y(*median))).collect();
+            let colour = entry.colour;
             let _ = writeln!(
                 out,
                 "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>",
                 path.join(" ")
             );
-            for (x, (middle, least, greatest)) in points {
-                let (from, to) = (y(greatest), y(least));
+            for (x, (median, min, max)) in points {
+                let (from, to) = (y(max), y(min));
                 let _ = writeln!(
                     out,
                     "<line x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{from:.1}\" y2=\"{to:.1}\" stroke=\"{colour}\"/>\
                      <circle cx=\"{x:.1}\" cy=\"{:.1}\" r=\"3\" fill=\"{colour}\"/>",
-                    y(middle)
+                    y(median)
                 );
             }
         }
@@ -165,22 +165,22 @@ impl Draw for Curves {
 }
 
 /// A panel's title and its axis, which reaches to the value returned.
-fn frame(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest: f64) -> f64 {
-    let (left, top, width, height) = (origin.0 + PLOT.0, origin.1 + PLOT.1, PLOT.2, PLOT.3);
+fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest: f64) -> f64 {
+    let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
     text(out, origin.0 + 16.0, origin.1 + 18.0, "start", 13.0, title);
     text(out, origin.0 + 16.0, origin.1 + 34.0, "start", 10.0, unit);
-    let scale = axis_end(highest);
+    let scale = axis_max(highest);
     for tick in 0..=TICKS {
         let share = f64::from(tick) / f64::from(TICKS);
         let y = top + height * (1.0 - share);
         let _ = writeln!(out, "<line x1=\"{left}\" x2=\"{}\" y1=\"{y}\" y2=\"{y}\" stroke=\"#ddd\"/>", left + width);
-        text(out, left - 6.0, y + 4.0, "end", 10.0, &plain(scale * share));
+        text(out, left - 6.0, y + 4.0, "end", 10.0, &axis_label(scale * share));
     }
     scale
 }
 
 /// The least of 1, 2, 4, 5, 8 times a power of ten that leaves room above the highest bar.
-fn axis_end(highest: f64) -> f64 {
+fn axis_max(highest: f64) -> f64 {
     let wanted = (highest * 1.1).max(1e-6);
     let power = 10f64.powf(wanted.log10().floor());
     let step = [1.0, 2.0, 4.0, 5.0, 8.0, 10.0].into_iter().find(|step| step * power >= wanted);
@@ -188,16 +188,16 @@ fn axis_end(highest: f64) -> f64 {
 }
 
 /// A number on a bar, no wider than that; counts without a point.
-fn short(value: f64) -> String {
+fn bar_label(value: f64) -> String {
     match value {
         value if value >= 100_000.0 => format!("{:.0}k", value / 1000.0),
         value if value.fract() == 0.0 => format!("{value}"),
-        value => show(value),
+        value => format_number(value),
     }
 }
 
 /// A number on an axis.
-fn plain(value: f64) -> String {
+fn axis_label(value: f64) -> String {
     if value >= 1000.0 { format!("{}k", value / 1000.0) } else { format!("{}", (value * 1e6).round() / 1e6) }
 }
 

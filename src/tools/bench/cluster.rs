@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::Error;
-use super::arguments::Shared;
+use super::arguments::CommonArguments;
 use crate::env::{Env, TaskKind, Tasks};
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
@@ -23,11 +23,11 @@ use crate::remoting::{Client, Limits, Transport};
 /// Java: `mqClientApiTimeout` 3000, but creating topics on a loaded Java broker takes longer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A broker registers a new topic at once; a Java NameServer shows it within a second.
-const ROUTE_WAIT: Duration = Duration::from_secs(30);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two looks at the route.
-const ROUTE_POLL: Duration = Duration::from_millis(200);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Calls that a connection must have room for besides the lanes': topics are looked up and created so many at a time.
-pub(super) const CALLS_BESIDE: usize = 256;
+pub(super) const CONTROL_CALLS_MAX: usize = 256;
 /// Brokers that do not hear that the clients leave find out by themselves.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Java: `heartbeatBrokerInterval`.
@@ -35,7 +35,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One queue of a topic on a master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct TargetQueue {
     pub(super) topic: Arc<str>,
     /// Name of the broker.
     pub(super) broker: Arc<str>,
@@ -57,53 +57,53 @@ pub(super) struct Cluster {
     pub(super) owner: Arc<str>,
     pub(super) clients: Vec<Client>,
     /// Ended before the connections are: lanes and heartbeats.
-    pub(super) lanes: Tasks,
+    pub(super) workers: Tasks,
     namesrvs: Vec<String>,
 }
 
 impl Cluster {
     /// Nothing is connected yet.
-    pub(super) fn new(shared: &Shared, calls_per_connection: usize, env: &Env) -> Cluster {
+    pub(super) fn new(common: &CommonArguments, calls_per_connection: usize, env: &Env) -> Cluster {
         let owner: Arc<str> = "bench".into();
         let transport = Transport::new(Limits { calls_per_connection, ..Limits::default() });
         let client = |_| Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None);
-        let clients = (0..shared.connections).map(client).collect();
-        let namesrvs = shared.namesrv().split(';').map(|address| address.trim().to_owned()).collect();
-        Cluster { env: env.clone(), owner, clients, lanes: env.tasks.child(), namesrvs }
+        let clients = (0..common.connections).map(client).collect();
+        let namesrvs = common.namesrv().split(';').map(|address| address.trim().to_owned()).collect();
+        Cluster { env: env.clone(), owner, clients, workers: env.tasks.child(), namesrvs }
     }
 
     /// The queues of the topics, first all with the lowest number; topics that nobody has are created on every master.
     pub(super) async fn targets(
         &self,
-        shared: &Shared,
+        common: &CommonArguments,
         topics: &[Arc<str>],
         access: Access,
-    ) -> Result<Vec<Target>, Error> {
-        let known = self.each(topics, async |topic| Ok(self.route(topic).await?.is_some())).await?;
-        let those = |wanted| move |(topic, known): (&Arc<str>, &bool)| (*known == wanted).then(|| Arc::clone(topic));
-        let old: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(those(true)).collect();
-        let new: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(those(false)).collect();
-        let mut found = self.each(&old, async |topic| self.queues(shared, topic, access, None).await).await?;
+    ) -> Result<Vec<TargetQueue>, Error> {
+        let known = self.map_concurrently(topics, async |topic| Ok(self.route(topic).await?.is_some())).await?;
+        let with_route = |wanted| move |(topic, known): (&Arc<str>, &bool)| (*known == wanted).then(|| Arc::clone(topic));
+        let old: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(with_route(true)).collect();
+        let new: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(with_route(false)).collect();
+        let mut found = self.map_concurrently(&old, async |topic| self.queues(common, topic, access, None).await).await?;
         if !new.is_empty() {
-            let masters = self.masters(shared).await?;
-            self.each(&new, async |topic| self.create_topic(shared, topic, &masters).await).await?;
+            let masters = self.masters(common).await?;
+            self.map_concurrently(&new, async |topic| self.create_topic(common, topic, &masters).await).await?;
             let masters = Some(masters.len());
-            found.extend(self.each(&new, async |topic| self.queues(shared, topic, access, masters).await).await?);
+            found.extend(self.map_concurrently(&new, async |topic| self.queues(common, topic, access, masters).await).await?);
         }
-        let mut found: Vec<Target> = found.into_iter().flatten().collect();
+        let mut found: Vec<TargetQueue> = found.into_iter().flatten().collect();
         found.sort_by_key(|target| target.queue);
         Ok(found)
     }
 
-    /// Asks for every topic or queue, [`CALLS_BESIDE`] at a time.
-    pub(super) async fn each<Of, T>(
+    /// Asks for every topic or queue, [`CONTROL_CALLS_MAX`] at a time.
+    pub(super) async fn map_concurrently<Of, T>(
         &self,
-        all: &[Of],
-        ask: impl AsyncFn(&Of) -> Result<T, Error>,
+        items: &[Of],
+        fetch: impl AsyncFn(&Of) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
-        let mut results = Vec::with_capacity(all.len());
-        for some in all.chunks(CALLS_BESIDE) {
-            let mut waiting: Vec<_> = some.iter().map(|one| (Box::pin(ask(one)), None)).collect();
+        let mut results = Vec::with_capacity(items.len());
+        for batch in items.chunks(CONTROL_CALLS_MAX) {
+            let mut waiting: Vec<_> = batch.iter().map(|item| (Box::pin(fetch(item)), None)).collect();
             std::future::poll_fn(|context| {
                 for (call, result) in waiting.iter_mut().filter(|(_, result)| result.is_none()) {
                     if let Poll::Ready(done) = call.as_mut().poll(context) {
@@ -123,65 +123,65 @@ impl Cluster {
     /// The queues of a topic; those of a new one as soon as so many masters have it, for its route grows broker by broker.
     async fn queues(
         &self,
-        shared: &Shared,
+        common: &CommonArguments,
         topic: &Arc<str>,
         access: Access,
         masters: Option<usize>,
-    ) -> Result<Vec<Target>, Error> {
-        let began = self.env.clock.monotonic();
-        let wait = if masters.is_some() { ROUTE_WAIT } else { Duration::ZERO };
+    ) -> Result<Vec<TargetQueue>, Error> {
+        let started_at = self.env.clock.monotonic();
+        let wait = if masters.is_some() { ROUTE_TIMEOUT } else { Duration::ZERO };
         loop {
             let route = self.route(topic).await?;
             let mut found = route.map(|route| targets(topic, &route, access)).unwrap_or_default();
-            match shared.broker.as_deref() {
-                Some(name) if masters.is_none() => found = self.only(name, topic, found).await?,
+            match common.broker.as_deref() {
+                Some(name) if masters.is_none() => found = self.filter_by_broker(name, topic, found).await?,
                 Some(name) => found.retain(|target| *target.broker == *name),
                 None => {}
             }
             if !found.is_empty() && addresses(&found).len() >= masters.unwrap_or(1) {
                 return Ok(found);
             }
-            if self.env.clock.monotonic().saturating_sub(began) >= wait {
+            if self.env.clock.monotonic().saturating_sub(started_at) >= wait {
                 let access = if access == Access::Write { "writable" } else { "readable" };
                 let namesrv = self.namesrvs.join(";");
                 return Err(Error::NoQueue { topic: topic.to_string(), access, namesrv, waited_s: wait.as_secs() });
             }
-            tokio::time::sleep(ROUTE_POLL).await;
+            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
         }
     }
 
     /// The queues of one broker; the error names those that could be meant.
-    async fn only(&self, name: &str, topic: &str, found: Vec<Target>) -> Result<Vec<Target>, Error> {
-        let (own, others): (Vec<Target>, Vec<Target>) = found.into_iter().partition(|target| *target.broker == *name);
-        if own.is_empty() {
+    async fn filter_by_broker(&self, name: &str, topic: &str, found: Vec<TargetQueue>) -> Result<Vec<TargetQueue>, Error> {
+        let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) = found.into_iter().partition(|target| *target.broker == *name);
+        if matching.is_empty() {
             self.brokers(Some(name)).await?;
         }
-        if own.is_empty() && !others.is_empty() {
+        if matching.is_empty() && !others.is_empty() {
             let others: Vec<String> = by_broker(&others).iter().map(|targets| targets[0].broker.to_string()).collect();
             let others = others.join(", ");
             return Err(Error::Arguments(format!(
                 "--broker {name} has no queue of topic {topic}; these have: {others}"
             )));
         }
-        Ok(own)
+        Ok(matching)
     }
 
     /// `None` when the NameServer does not know the topic.
     async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        let what = "route of the topic";
+        let operation = "route of the topic";
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-        let (address, answer) = self.ask_namesrv(what, command).await?;
-        match answer.code {
+        let (address, response) = self.request_namesrv(operation, command).await?;
+        match response.code {
             response::TOPIC_NOT_EXIST => Ok(None),
-            response::SUCCESS => decode(what, address, &answer).map(Some),
-            _ => Err(refused(what, address, &answer)),
+            response::SUCCESS => decode(operation, address, &response).map(Some),
+            _ => Err(refused_error(operation, address, &response)),
         }
     }
 
     /// Addresses of the masters that are to have new topics.
-    async fn masters(&self, shared: &Shared) -> Result<Vec<String>, Error> {
-        let brokers = self.brokers(shared.broker.as_deref()).await?;
+    async fn masters(&self, common: &CommonArguments) -> Result<Vec<String>, Error> {
+        let brokers = self.brokers(common.broker.as_deref()).await?;
         let masters: Vec<String> = brokers.iter().filter_map(master).map(str::to_owned).collect();
         if masters.is_empty() {
             return Err(Error::NoBroker { namesrv: self.namesrvs.join(";") });
@@ -191,10 +191,10 @@ impl Cluster {
 
     /// All brokers, or the one of a name.
     async fn brokers(&self, wanted: Option<&str>) -> Result<Vec<BrokerData>, Error> {
-        let what = "brokers of the cluster";
+        let operation = "brokers of the cluster";
         let command = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
-        let (namesrv, answer) = self.ask_namesrv(what, command).await?;
-        let info: ClusterInfo = decode(what, namesrv, &successful(what, namesrv, answer)?)?;
+        let (namesrv, response) = self.request_namesrv(operation, command).await?;
+        let info: ClusterInfo = decode(operation, namesrv, &ensure_success(operation, namesrv, response)?)?;
         let Some(name) = wanted else { return Ok(info.broker_addr_table.into_values().collect()) };
         let known: Vec<&str> = info.broker_addr_table.values().map(|broker| broker.broker_name.as_str()).collect();
         match info.broker_addr_table.values().find(|broker| broker.broker_name == name) {
@@ -203,14 +203,14 @@ impl Cluster {
         }
     }
 
-    async fn create_topic(&self, shared: &Shared, topic: &str, masters: &[String]) -> Result<(), Error> {
+    async fn create_topic(&self, common: &CommonArguments, topic: &str, masters: &[String]) -> Result<(), Error> {
         for master in masters {
             let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
             let header = CreateTopicRequest {
                 topic,
                 default_topic: Some("TBW102"),
-                read_queue_nums: shared.queues,
-                write_queue_nums: shared.queues,
+                read_queue_nums: common.queues,
+                write_queue_nums: common.queues,
                 perm: perm::READ | perm::WRITE,
                 topic_filter_type: "SINGLE_TAG",
                 topic_sys_flag: Some(0),
@@ -219,43 +219,43 @@ impl Cluster {
                 force: false,
             };
             header.encode(&mut command.ext);
-            self.ask("creating the topic", master, command).await?;
+            self.request_broker("creating the topic", master, command).await?;
         }
         Ok(())
     }
 
     /// Asks one after the other until one answers, whatever it answers.
-    async fn ask_namesrv(&self, what: &'static str, command: Command) -> Result<(&str, Command), Error> {
+    async fn request_namesrv(&self, operation: &'static str, command: Command) -> Result<(&str, Command), Error> {
         let mut failure = None;
         for address in &self.namesrvs {
             match self.clients[0].call(address, command.clone(), CALL_TIMEOUT).await {
-                Ok(answer) => return Ok((address, answer)),
-                Err(source) => failure = Some(Error::Call { what, address: address.clone(), source }),
+                Ok(response) => return Ok((address, response)),
+                Err(source) => failure = Some(Error::Call { what: operation, address: address.clone(), source }),
             }
         }
         Err(failure.unwrap_or_else(|| Error::Arguments("--namesrv is empty".into())))
     }
 
     /// Asks a broker over the first connection; the answer must be success.
-    pub(super) async fn ask(&self, what: &'static str, address: &str, command: Command) -> Result<Command, Error> {
-        let answer = self.clients[0].call(address, command, CALL_TIMEOUT).await;
-        let answer = answer.map_err(|source| Error::Call { what, address: address.to_owned(), source })?;
-        successful(what, address, answer)
+    pub(super) async fn request_broker(&self, operation: &'static str, address: &str, command: Command) -> Result<Command, Error> {
+        let response = self.clients[0].call(address, command, CALL_TIMEOUT).await;
+        let response = response.map_err(|source| Error::Call { what: operation, address: address.to_owned(), source })?;
+        ensure_success(operation, address, response)
     }
 
     /// One heartbeat of every client to every broker, then one every 30 s until the tasks are cancelled.
-    pub(super) async fn keep_alive(&self, targets: &[Target], role: &Role) -> Result<(), Error> {
+    pub(super) async fn keep_alive(&self, targets: &[TargetQueue], role: &Role) -> Result<(), Error> {
         let addresses = addresses(targets);
         for (index, client) in self.clients.iter().enumerate() {
             let heartbeat = heartbeat(role, index);
             for address in &addresses {
-                let answer = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await;
-                let what = "heartbeat";
-                let answer = answer.map_err(|source| Error::Call { what, address: address.to_string(), source })?;
-                successful(what, address, answer)?;
+                let response = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await;
+                let operation = "heartbeat";
+                let response = response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
+                ensure_success(operation, address, response)?;
             }
-            let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.lanes.clone());
-            let beats = async move {
+            let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.workers.clone());
+            let heartbeats = async move {
                 loop {
                     tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                     for address in &addresses {
@@ -265,19 +265,19 @@ impl Cluster {
                     }
                 }
             };
-            let until_the_end = async move {
+            let until_cancelled = async move {
                 tokio::select! {
                     () = tasks.cancelled() => {}
-                    () = beats => {}
+                    () = heartbeats => {}
                 }
             };
-            drop(self.lanes.spawn(TaskKind::Load, &self.owner, until_the_end));
+            drop(self.workers.spawn(TaskKind::Load, &self.owner, until_cancelled));
         }
         Ok(())
     }
 
     /// Tells the brokers that the clients leave. The result of a run does not wait for one that has ended or stands still.
-    pub(super) async fn leave(&self, targets: &[Target], role: &Role) {
+    pub(super) async fn leave(&self, targets: &[TargetQueue], role: &Role) {
         if tokio::time::timeout(LEAVE_TIMEOUT, self.unregister(targets, role)).await.is_err() {
             tracing::debug!("not all brokers heard that the clients left");
         }
@@ -289,7 +289,7 @@ impl Cluster {
         self.env.tasks.ended().await;
     }
 
-    async fn unregister(&self, targets: &[Target], role: &Role) {
+    async fn unregister(&self, targets: &[TargetQueue], role: &Role) {
         for (index, client) in self.clients.iter().enumerate() {
             let mut command = Command { code: request::UNREGISTER_CLIENT, ..Command::default() };
             let client_id = client_id(role, index);
@@ -310,13 +310,13 @@ impl Cluster {
 /// What the clients are to the brokers.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
-    Producer { run: u64, group: String },
-    Consumer { run: u64, group: String, topic: String },
+    Producer { run_id: u64, group: String },
+    Consumer { run_id: u64, group: String, topic: String },
 }
 
 fn client_id(role: &Role, index: usize) -> String {
-    let (Role::Producer { run, .. } | Role::Consumer { run, .. }) = role;
-    format!("bench@{run:016x}#{index}")
+    let (Role::Producer { run_id, .. } | Role::Consumer { run_id, .. }) = role;
+    format!("bench@{run_id:016x}#{index}")
 }
 
 fn heartbeat(role: &Role, index: usize) -> Command {
@@ -341,7 +341,7 @@ fn master(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&0).map(String::as_str)
 }
 
-fn addresses(targets: &[Target]) -> Vec<Arc<str>> {
+fn addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
     let mut addresses: Vec<Arc<str>> = targets.iter().map(|target| Arc::clone(&target.address)).collect();
     addresses.sort();
     addresses.dedup();
@@ -349,7 +349,7 @@ fn addresses(targets: &[Target]) -> Vec<Arc<str>> {
 }
 
 /// Queue by queue and within that broker by broker, so that neighbours in the list are on different brokers.
-fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Target> {
+fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<TargetQueue> {
     let mut targets = Vec::new();
     for data in &route.queue_datas {
         let (allowed, queues) = match access {
@@ -359,7 +359,7 @@ fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Targ
         let broker = route.broker_datas.iter().find(|broker| broker.broker_name == data.broker_name);
         let Some(address) = broker.and_then(master).filter(|_| allowed) else { continue };
         let (broker, address): (Arc<str>, Arc<str>) = (data.broker_name.as_str().into(), address.into());
-        targets.extend((0..queues).map(|queue| Target {
+        targets.extend((0..queues).map(|queue| TargetQueue {
             topic: Arc::clone(topic),
             broker: Arc::clone(&broker),
             address: Arc::clone(&address),
@@ -371,8 +371,8 @@ fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Targ
 }
 
 /// Targets by broker, the brokers in the order of their names.
-pub(super) fn by_broker(targets: &[Target]) -> Vec<Vec<Target>> {
-    let mut brokers: BTreeMap<&str, Vec<Target>> = BTreeMap::new();
+pub(super) fn by_broker(targets: &[TargetQueue]) -> Vec<Vec<TargetQueue>> {
+    let mut brokers: BTreeMap<&str, Vec<TargetQueue>> = BTreeMap::new();
     for target in targets {
         brokers.entry(&target.broker).or_default().push(target.clone());
     }
@@ -385,18 +385,18 @@ fn unknown_broker(name: &str, namesrv: &str, mut known: Vec<&str>) -> Error {
     Error::Arguments(format!("--broker {name}: {namesrv} knows {known}"))
 }
 
-fn successful(what: &'static str, address: &str, answer: Command) -> Result<Command, Error> {
-    if answer.code == response::SUCCESS { Ok(answer) } else { Err(refused(what, address, &answer)) }
+fn ensure_success(operation: &'static str, address: &str, response: Command) -> Result<Command, Error> {
+    if response.code == response::SUCCESS { Ok(response) } else { Err(refused_error(operation, address, &response)) }
 }
 
-fn refused(what: &'static str, address: &str, answer: &Command) -> Error {
-    let remark = answer.remark.clone().unwrap_or_else(|| "no remark".into());
-    Error::Refused { what, address: address.to_owned(), code: answer.code, remark }
+fn refused_error(operation: &'static str, address: &str, response: &Command) -> Error {
+    let remark = response.remark.clone().unwrap_or_else(|| "no remark".into());
+    Error::Refused { what: operation, address: address.to_owned(), code: response.code, remark }
 }
 
-fn decode<T: serde::de::DeserializeOwned>(what: &'static str, address: &str, answer: &Command) -> Result<T, Error> {
-    json::from_java(&answer.body.to_bytes()).map_err(|error| Error::Malformed {
-        what,
+fn decode<T: serde::de::DeserializeOwned>(operation: &'static str, address: &str, response: &Command) -> Result<T, Error> {
+    json::from_java(&response.body.to_bytes()).map_err(|error| Error::Malformed {
+        what: operation,
         address: address.to_owned(),
         reason: error.to_string(),
     })
@@ -447,8 +447,8 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_found_by_broker() {
-        let target = |broker: &str, queue| Target {
+    fn targets_are_grouped_by_broker() {
+        let target = |broker: &str, queue| TargetQueue {
             topic: "T".into(),
             broker: broker.into(),
             address: "h:1".into(),
@@ -459,14 +459,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_broker_is_told_the_right_ones() {
-        let told = |known: &[&str]| unknown_broker("nope", "h:9876", known.to_vec()).to_string();
-        assert_eq!(told(&["b", "a"]), "--broker nope: h:9876 knows a, b");
-        assert_eq!(told(&[]), "--broker nope: h:9876 knows no broker at all");
+    fn unknown_broker_error_lists_the_known_brokers() {
+        let error_text = |known: &[&str]| unknown_broker("nope", "h:9876", known.to_vec()).to_string();
+        assert_eq!(error_text(&["b", "a"]), "--broker nope: h:9876 knows a, b");
+        assert_eq!(error_text(&[]), "--broker nope: h:9876 knows no broker at all");
     }
 
     #[test]
-    fn permissions_count() {
+    fn targets_respect_queue_permissions() {
         let route = TopicRouteData {
             broker_datas: vec![broker("a", 0, "h:1")],
             queue_datas: vec![queues("a", 4, 1, 1)],

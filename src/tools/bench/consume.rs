@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Error;
-use super::arguments::{ConsumeArguments, From};
-use super::cluster::{self, Access, Cluster, Role, Target};
-use super::finish::Finish;
+use super::arguments::{ConsumeArguments, StartPosition};
+use super::cluster::{self, Access, Cluster, Role, TargetQueue};
+use super::finish::Completion;
 use super::interval::Recorders;
-use super::message::SENT;
-use super::run::{Load, failure};
+use super::message::SENT_TIME_PROPERTY;
+use super::run::{RunningLoad, failure_reason};
 use crate::env::{Env, TaskKind, Tasks};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -23,68 +23,68 @@ use crate::protocol::sys_flag::pull;
 use crate::remoting::{CallError, Client};
 
 /// Java: `brokerSuspendMaxTimeMillis`.
-const SUSPEND: Duration = Duration::from_secs(15);
+const SUSPEND_TIME: Duration = Duration::from_secs(15);
 /// Java: `consumerTimeoutMillisWhenSuspend`.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// After an answer that is neither messages nor "nothing new".
-const PAUSE: Duration = Duration::from_millis(100);
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads one queue.
-struct Lane {
+struct Worker {
     env: Env,
-    lanes: Tasks,
+    workers: Tasks,
     client: Client,
     /// Of the broker, and of the connection to it.
-    place: (usize, usize),
-    target: Target,
+    recorder_key: (usize, usize),
+    target: TargetQueue,
     topic: String,
     group: String,
     messages_max: i32,
-    next: QueueOffset,
+    next_offset: QueueOffset,
     recorders: Arc<Recorders>,
     /// With `--drain`: the end of the queue at the start, until it is read.
-    until: Option<QueueOffset>,
-    finish: Arc<Finish>,
+    drain_until: Option<QueueOffset>,
+    completion: Arc<Completion>,
 }
 
 /// Starts one lane per queue; they run until the tasks are cancelled.
-pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Load, Error> {
+pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
     let shared = &arguments.shared;
     let cluster = Cluster::new(shared, 1024, env);
     let targets = cluster.targets(shared, &[shared.topic.as_str().into()], Access::Read).await?;
     let role =
-        Role::Consumer { run: env.entropy.next_u64(), group: arguments.group.clone(), topic: shared.topic.clone() };
+        Role::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: shared.topic.clone() };
     cluster.keep_alive(&targets, &role).await?;
     let brokers = cluster::by_broker(&targets);
     let recorders = Arc::new(Recorders::new(brokers.len(), cluster.clients.len()));
-    let finish = Arc::new(Finish::new(targets.len()));
+    let completion = Arc::new(Completion::new(targets.len()));
     let all = brokers
         .iter()
         .enumerate()
         .flat_map(|(broker, targets)| targets.iter().enumerate().map(move |(index, target)| ((broker, index), target)));
     for ((broker, index), target) in all {
         let connection = index % cluster.clients.len();
-        let lane = Lane {
+        let worker = Worker {
             env: env.clone(),
-            lanes: cluster.lanes.clone(),
+            workers: cluster.workers.clone(),
             client: cluster.clients[connection].clone(),
-            place: (broker, connection),
+            recorder_key: (broker, connection),
             target: target.clone(),
             topic: shared.topic.clone(),
             group: arguments.group.clone(),
             messages_max: arguments.batch,
-            next: first_offset(&cluster, arguments, target).await?,
+            next_offset: first_offset(&cluster, arguments, target).await?,
             recorders: Arc::clone(&recorders),
-            until: if arguments.drain { Some(end(&cluster, arguments, target, From::Last).await?) } else { None },
-            finish: Arc::clone(&finish),
+            drain_until: if arguments.drain { Some(boundary_offset(&cluster, arguments, target, StartPosition::Last).await?) } else { None },
+            completion: Arc::clone(&completion),
         };
-        drop(cluster.lanes.spawn(TaskKind::Load, &cluster.owner, lane.run()));
+        drop(cluster.workers.spawn(TaskKind::Load, &cluster.owner, worker.run()));
     }
-    Ok(Load { cluster, targets, role, recorders, finish, sending: None })
+    Ok(RunningLoad { cluster, targets, role, recorders, completion, sending: None })
 }
 
 /// Where the group stands in a queue, or where it begins.
-async fn first_offset(cluster: &Cluster, arguments: &ConsumeArguments, target: &Target) -> Result<QueueOffset, Error> {
+async fn first_offset(cluster: &Cluster, arguments: &ConsumeArguments, target: &TargetQueue) -> Result<QueueOffset, Error> {
     let topic = &arguments.shared.topic;
     let mut command = Command { code: request::QUERY_CONSUMER_OFFSET, ..Command::default() };
     let header = QueryConsumerOffsetRequest {
@@ -94,96 +94,96 @@ async fn first_offset(cluster: &Cluster, arguments: &ConsumeArguments, target: &
         set_zero_if_not_found: Some(false),
     };
     header.encode(&mut command.ext);
-    let what = "progress of the group";
-    match cluster.ask(what, &target.address, command).await {
-        Ok(answer) => return offset(what, target, &answer),
+    let operation = "progress of the group";
+    match cluster.request_broker(operation, &target.address, command).await {
+        Ok(response) => return decode_offset(operation, target, &response),
         Err(Error::Refused { code: response::QUERY_NOT_FOUND, .. }) => {}
         Err(error) => return Err(error),
     }
-    end(cluster, arguments, target, arguments.from).await
+    boundary_offset(cluster, arguments, target, arguments.from).await
 }
 
 /// One of the two ends of a queue.
-async fn end(
+async fn boundary_offset(
     cluster: &Cluster,
     arguments: &ConsumeArguments,
-    target: &Target,
-    which: From,
+    target: &TargetQueue,
+    position: StartPosition,
 ) -> Result<QueueOffset, Error> {
     let topic = &arguments.shared.topic;
-    let (what, code) = match which {
-        From::First => ("first offset", request::GET_MIN_OFFSET),
-        From::Last => ("last offset", request::GET_MAX_OFFSET),
+    let (operation, code) = match position {
+        StartPosition::First => ("first offset", request::GET_MIN_OFFSET),
+        StartPosition::Last => ("last offset", request::GET_MAX_OFFSET),
     };
     let mut command = Command { code, ..Command::default() };
     MaxOffsetRequest { topic, queue_id: target.queue, ..MaxOffsetRequest::default() }.encode(&mut command.ext);
-    offset(what, target, &cluster.ask(what, &target.address, command).await?)
+    decode_offset(operation, target, &cluster.request_broker(operation, &target.address, command).await?)
 }
 
-fn offset(what: &'static str, target: &Target, answer: &Command) -> Result<QueueOffset, Error> {
-    let malformed = |reason| Error::Malformed { what, address: target.address.to_string(), reason };
-    OffsetResponse::decode(&answer.ext).map(|header| header.offset).map_err(|error| malformed(error.to_string()))
+fn decode_offset(operation: &'static str, target: &TargetQueue, response: &Command) -> Result<QueueOffset, Error> {
+    let malformed = |reason| Error::Malformed { what: operation, address: target.address.to_string(), reason };
+    OffsetResponse::decode(&response.ext).map(|header| header.offset).map_err(|error| malformed(error.to_string()))
 }
 
-impl Lane {
+impl Worker {
     async fn run(mut self) {
-        let lanes = self.lanes.clone();
+        let workers = self.workers.clone();
         tokio::select! {
-            () = lanes.cancelled() => {}
-            () = self.read_for_ever() => {}
+            () = workers.cancelled() => {}
+            () = self.pull_loop() => {}
         }
-        let committed = self.client.oneway(&self.target.address, self.commit()).await;
+        let committed = self.client.oneway(&self.target.address, self.commit_request()).await;
         if let Err(error) = committed {
             tracing::debug!(%error, "progress");
         }
     }
 
-    async fn read_for_ever(&mut self) {
+    async fn pull_loop(&mut self) {
         loop {
-            if self.until.is_some_and(|until| self.next >= until) {
-                self.until = None;
-                self.finish.lane_done();
+            if self.drain_until.is_some_and(|drain_until| self.next_offset >= drain_until) {
+                self.drain_until = None;
+                self.completion.worker_done();
             }
-            let answer = self.client.call(&self.target.address, self.pull(), TIMEOUT).await;
-            if !self.take(&answer) {
-                tokio::time::sleep(PAUSE).await;
+            let response = self.client.call(&self.target.address, self.pull_request(), PULL_TIMEOUT).await;
+            if !self.handle_response(&response) {
+                tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
     }
 
     /// Counts what came and moves on; false when something is wrong.
-    fn take(&mut self, answer: &Result<Command, CallError>) -> bool {
-        let Ok(command) = answer else { return self.wrong(failure(answer)) };
+    fn handle_response(&mut self, response: &Result<Command, CallError>) -> bool {
+        let Ok(command) = response else { return self.record_error(failure_reason(response)) };
         let next = match PullResponse::decode(&command.ext) {
             Ok(header) => header.next_begin_offset,
-            Err(error) if command.code == response::SUCCESS => return self.wrong(error.to_string()),
-            Err(_) => self.next,
+            Err(error) if command.code == response::SUCCESS => return self.record_error(error.to_string()),
+            Err(_) => self.next_offset,
         };
         match command.code {
             response::SUCCESS => {
-                self.next = next;
-                self.count(&command.body.to_bytes())
+                self.next_offset = next;
+                self.record_messages(&command.body.to_bytes())
             }
             response::PULL_NOT_FOUND => true,
             response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
-                self.next = next;
+                self.next_offset = next;
                 true
             }
-            _ => self.wrong(failure(answer)),
+            _ => self.record_error(failure_reason(response)),
         }
     }
 
-    fn count(&self, body: &[u8]) -> bool {
+    fn record_messages(&self, body: &[u8]) -> bool {
         let now_us = self.env.clock.now_micros();
         let mut malformed = None;
-        self.recorders.record(self.place, |interval| {
+        self.recorders.record(self.recorder_key, |interval| {
             let (mut messages, mut bytes) = (0, 0);
             for record in record::records(body, BodyCrc::Check) {
                 match record {
                     Ok(record) => {
                         messages += 1;
                         bytes += record.body.len() as u64;
-                        let sent = record.property(SENT).and_then(|sent| sent.parse().ok());
+                        let sent = record.property(SENT_TIME_PROPERTY).and_then(|sent| sent.parse().ok());
                         let born_us = sent.unwrap_or(record.born_timestamp.0.saturating_mul(1_000));
                         let age = now_us.saturating_sub(born_us);
                         interval.latency(Duration::from_micros(u64::try_from(age).unwrap_or(0)));
@@ -191,27 +191,27 @@ impl Lane {
                     Err(error) => malformed = Some(error.to_string()),
                 }
             }
-            interval.success(messages, bytes);
+            interval.record_success(messages, bytes);
         });
-        malformed.is_none_or(|reason| self.wrong(reason))
+        malformed.is_none_or(|reason| self.record_error(reason))
     }
 
-    fn wrong(&self, reason: String) -> bool {
-        self.recorders.record(self.place, |interval| interval.error(&reason));
+    fn record_error(&self, reason: String) -> bool {
+        self.recorders.record(self.recorder_key, |interval| interval.record_error(&reason));
         false
     }
 
-    fn pull(&self) -> Command {
+    fn pull_request(&self) -> Command {
         let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
         let header = PullRequest {
             consumer_group: &self.group,
             topic: &self.topic,
             queue_id: self.target.queue,
-            queue_offset: self.next,
+            queue_offset: self.next_offset,
             max_msg_nums: self.messages_max,
             sys_flag: pull::COMMIT_OFFSET | pull::SUSPEND | pull::SUBSCRIPTION,
-            commit_offset: self.next,
-            suspend_timeout_millis: i64::try_from(SUSPEND.as_millis()).unwrap_or(i64::MAX),
+            commit_offset: self.next_offset,
+            suspend_timeout_millis: i64::try_from(SUSPEND_TIME.as_millis()).unwrap_or(i64::MAX),
             subscription: Some("*"),
             expression_type: Some("TAG"),
             ..PullRequest::default()
@@ -220,13 +220,13 @@ impl Lane {
         command
     }
 
-    fn commit(&self) -> Command {
+    fn commit_request(&self) -> Command {
         let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
         let header = UpdateConsumerOffsetRequest {
             consumer_group: &self.group,
             topic: &self.topic,
             queue_id: self.target.queue,
-            commit_offset: self.next,
+            commit_offset: self.next_offset,
         };
         header.encode(&mut command.ext);
         command

@@ -12,16 +12,16 @@ pub struct Broker<'a> {
     pub namesrv: &'a str,
     pub store: &'a Path,
     /// Lines besides, in Java's spelling.
-    pub more: &'a str,
+    pub extra_lines: &'a str,
 }
 
 impl Broker<'_> {
     pub fn conf(&self) -> String {
-        let Broker { name, id, port, namesrv, store, more } = self;
+        let Broker { name, id, port, namesrv, store, extra_lines } = self;
         let store = store.display();
         format!(
             "brokerClusterName=DefaultCluster\nbrokerName={name}\nbrokerId={id}\nbrokerIP1=127.0.0.1\nlistenPort={port}\n\
-             namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n{more}"
+             namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n{extra_lines}"
         )
     }
 }
@@ -40,9 +40,9 @@ pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>
 }
 
 /// A container of ours without brokers, for its NameServer.
-pub fn namesrv(container_port: u16, port: u16, folder: &Path) -> String {
+pub fn namesrv(container_port: u16, port: u16, dir: &Path) -> String {
     let address = format!("127.0.0.1:{port}");
-    let kv = folder.join("kvConfig.json");
+    let kv = dir.join("kvConfig.json");
     let container = container(container_port, &address, &[], None);
     format!("{container}\n[namesrv]\nlistenPort = {port}\nkvConfigPath = \"{}\"\n", kv.display())
 }
@@ -66,4 +66,4 @@ pub fn java(class_path: &str, class: &str, conf: &Path, home: &Path) -> Command 
 }
 
 /// The container's class.
-pub const JAVA_CONTAINER: &str = "org.apache.rocketmq.container.BrokerContainerStartup";
+pub const JAVA_CONTAINER_CLASS: &str = "org.apache.rocketmq.container.BrokerContainerStartup";

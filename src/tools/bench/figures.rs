@@ -12,10 +12,10 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// Three digits, more only before the point.
-pub fn show(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     match value.abs() {
-        size if size >= 100.0 => format!("{value:.0}"),
-        size if size >= 10.0 => format!("{value:.1}"),
+        magnitude if magnitude >= 100.0 => format!("{value:.0}"),
+        magnitude if magnitude >= 10.0 => format!("{value:.1}"),
         _ => format!("{value:.2}"),
     }
 }

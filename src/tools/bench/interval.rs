@@ -1,6 +1,6 @@
 //! What happened in some time on some connections; two of them merge into one.
 //!
-//! A request that is open when a run ends counts with its age, and so do those that it kept from being sent ([`Interval::close`]): a
+//! A request that is open when a run ends counts with its age, and so do those that it kept from being sent ([`IntervalStats::finalize`]): a
 //! server that stands still at the end would look fast otherwise.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use hdrhistogram::Histogram;
 use super::schedule::Overdue;
 
 /// Latencies are kept to three digits up to this; longer ones count as this.
-const LONGEST: Duration = Duration::from_secs(3_600);
+const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 /// Different errors that are told apart; codes come from the network.
 const ERRORS_MAX: usize = 64;
 /// An interval holds 190 KB.
@@ -20,11 +20,11 @@ const RECORDERS_MAX: usize = 64;
 /// Brokers that are told apart; what the others do counts together.
 pub(super) const BROKERS_MAX: usize = 128;
 /// Ages that stand for requests that were never sent, however many they are.
-const AGES_MAX: u64 = 10_000;
+const AGE_SAMPLES_MAX: u64 = 10_000;
 
 /// Counts and latencies.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Interval {
+pub(super) struct IntervalStats {
     /// Messages sent and acknowledged (one way: sent), or received.
     pub(super) messages: u64,
     /// Bytes of their bodies.
@@ -38,12 +38,12 @@ pub(super) struct Interval {
     /// In microseconds.
     latency: Histogram<u64>,
     /// How long requests had no answer when the run ended.
-    open: Vec<Duration>,
+    in_flight: Vec<Duration>,
 }
 
 /// Requests that had no answer when the run ended, the ordinary ones among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
-pub(super) struct Open {
+pub(super) struct InFlightAtEnd {
     pub(super) requests: u64,
     pub(super) oldest_us: u64,
     /// No request that was answered took so long.
@@ -61,25 +61,25 @@ pub(super) struct Percentiles {
     pub(super) mean_us: f64,
 }
 
-impl Interval {
+impl IntervalStats {
     #[expect(clippy::expect_used, reason = "the bounds are constants that the library accepts")]
-    pub(super) fn new() -> Interval {
-        let longest = u64::try_from(LONGEST.as_micros()).unwrap_or(u64::MAX);
+    pub(super) fn new() -> IntervalStats {
+        let longest = u64::try_from(LATENCY_MAX.as_micros()).unwrap_or(u64::MAX);
         let mut latency = Histogram::new_with_bounds(1, longest, 3).expect("valid bounds");
         latency.auto(false);
-        Interval { messages: 0, bytes: 0, requests: 0, errors: BTreeMap::new(), late: 0, latency, open: Vec::new() }
+        IntervalStats { messages: 0, bytes: 0, requests: 0, errors: BTreeMap::new(), late: 0, latency, in_flight: Vec::new() }
     }
 
     /// One request with success.
-    pub(super) fn success(&mut self, messages: u64, bytes: u64) {
+    pub(super) fn record_success(&mut self, messages: u64, bytes: u64) {
         self.requests += 1;
         self.messages += messages;
         self.bytes += bytes;
     }
 
     /// How long something took.
-    pub(super) fn latency(&mut self, took: Duration) {
-        self.latency.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+    pub(super) fn latency(&mut self, elapsed: Duration) {
+        self.latency.saturating_record(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
     }
 
     /// One request that was sent late.
@@ -88,53 +88,53 @@ impl Interval {
     }
 
     /// One request without success.
-    pub(super) fn error(&mut self, reason: &str) {
-        self.errors_of(reason, 1);
+    pub(super) fn record_error(&mut self, reason: &str) {
+        self.add_errors(reason, 1);
     }
 
     /// Of one-way messages so many were stored; the others were no success.
-    pub(super) fn keep_messages(&mut self, stored: u64, reason: &str) {
+    pub(super) fn limit_to_stored(&mut self, stored: u64, reason: &str) {
         let lost = self.messages.saturating_sub(stored);
         if lost > 0 {
             let share = |whole: u64| u64::try_from(u128::from(whole) * u128::from(stored) / u128::from(self.messages));
             let (requests, bytes) = (share(self.requests).unwrap_or(0), share(self.bytes).unwrap_or(0));
-            self.errors_of(reason, self.requests - requests);
+            self.add_errors(reason, self.requests - requests);
             (self.messages, self.requests, self.bytes) = (stored, requests, bytes);
         }
     }
 
     /// One request that has no answer yet as the run ends.
-    pub(super) fn open(&mut self, age: Duration) {
-        self.open.push(age);
+    pub(super) fn in_flight(&mut self, age: Duration) {
+        self.in_flight.push(age);
     }
 
     /// At the end: what is open counts. A request younger than the ordinary one says nothing. An older one counts with its age, and so do those
     /// that could not be sent for it: in an open loop what was due, in a closed loop as many as would have been answered meanwhile.
-    pub(super) fn close(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> Open {
+    pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
-        let (ordinary, longest) = (self.latency.value_at_quantile(0.5), self.latency.max());
-        let ages: Vec<u64> = std::mem::take(&mut self.open).into_iter().map(micros).collect();
-        for age in ages.iter().copied().filter(|age| *age >= ordinary) {
-            let kept_back = if is_open_loop || ordinary == 0 { 1 } else { age / ordinary };
-            self.ages(age, kept_back);
+        let (median_us, longest) = (self.latency.value_at_quantile(0.5), self.latency.max());
+        let ages: Vec<u64> = std::mem::take(&mut self.in_flight).into_iter().map(micros).collect();
+        for age in ages.iter().copied().filter(|age| *age >= median_us) {
+            let delayed_requests = if is_open_loop || median_us == 0 { 1 } else { age / median_us };
+            self.record_ages(age, delayed_requests);
         }
         if let Some(overdue) = overdue {
-            self.ages(micros(overdue.oldest), overdue.requests);
+            self.record_ages(micros(overdue.oldest), overdue.requests);
         }
         let oldest_us = ages.iter().copied().max().unwrap_or(0);
-        Open { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest }
+        InFlightAtEnd { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest }
     }
 
     /// So many requests, one after the other, of which the first has waited since `oldest` and the next would follow now.
-    fn ages(&mut self, oldest: u64, count: u64) {
-        let steps = count.min(AGES_MAX);
+    fn record_ages(&mut self, oldest: u64, count: u64) {
+        let steps = count.min(AGE_SAMPLES_MAX);
         for step in 0..steps {
             let age = oldest - oldest / steps * step;
             self.latency.saturating_record_n(age, count / steps + u64::from(step < count % steps));
         }
     }
 
-    fn errors_of(&mut self, reason: &str, count: u64) {
+    fn add_errors(&mut self, reason: &str, count: u64) {
         let known = self.errors.len() < ERRORS_MAX || self.errors.contains_key(reason);
         *self.errors.entry(if known { reason } else { "other" }.to_owned()).or_default() += count;
     }
@@ -145,15 +145,15 @@ impl Interval {
     }
 
     /// Adds what happened in `other`.
-    pub(super) fn merge(&mut self, other: &Interval) {
+    pub(super) fn merge(&mut self, other: &IntervalStats) {
         self.messages += other.messages;
         self.bytes += other.bytes;
         self.requests += other.requests;
         self.late += other.late;
         for (reason, count) in &other.errors {
-            self.errors_of(reason, *count);
+            self.add_errors(reason, *count);
         }
-        self.open.extend_from_slice(&other.open);
+        self.in_flight.extend_from_slice(&other.in_flight);
         let added = self.latency.add(&other.latency);
         debug_assert!(added.is_ok(), "all intervals have the same bounds");
     }
@@ -165,7 +165,7 @@ impl Interval {
         self.requests = 0;
         self.late = 0;
         self.errors.clear();
-        self.open.clear();
+        self.in_flight.clear();
         // `clear` would keep the greatest value seen.
         self.latency.reset();
     }
@@ -189,27 +189,27 @@ impl Interval {
 pub(super) struct Recorders {
     brokers: usize,
     /// Those of one broker stand side by side.
-    intervals: Vec<Mutex<Interval>>,
+    intervals: Vec<Mutex<IntervalStats>>,
 }
 
 impl Recorders {
     pub(super) fn new(brokers: usize, connections: usize) -> Recorders {
         let brokers = brokers.clamp(1, BROKERS_MAX);
-        let each = connections.clamp(1, (RECORDERS_MAX / brokers).max(1));
-        Recorders { brokers, intervals: (0..brokers * each).map(|_| Mutex::new(Interval::new())).collect() }
+        let per_broker = connections.clamp(1, (RECORDERS_MAX / brokers).max(1));
+        Recorders { brokers, intervals: (0..brokers * per_broker).map(|_| Mutex::new(IntervalStats::new())).collect() }
     }
 
     /// Records on behalf of a connection to a broker.
-    pub(super) fn record(&self, (broker, connection): (usize, usize), what: impl FnOnce(&mut Interval)) {
-        let each = self.intervals.len() / self.brokers;
-        let index = broker.min(self.brokers - 1) * each + connection % each;
-        what(&mut self.intervals[index].lock().unwrap_or_else(PoisonError::into_inner));
+    pub(super) fn record(&self, (broker, connection): (usize, usize), update: impl FnOnce(&mut IntervalStats)) {
+        let per_broker = self.intervals.len() / self.brokers;
+        let index = broker.min(self.brokers - 1) * per_broker + connection % per_broker;
+        update(&mut self.intervals[index].lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// What happened since the last call, broker by broker.
-    pub(super) fn take(&self) -> Vec<Interval> {
-        let sum = |recorders: &[Mutex<Interval>]| {
-            let mut sum = Interval::new();
+    pub(super) fn take(&self) -> Vec<IntervalStats> {
+        let sum = |recorders: &[Mutex<IntervalStats>]| {
+            let mut sum = IntervalStats::new();
             for recorder in recorders {
                 let mut interval = recorder.lock().unwrap_or_else(PoisonError::into_inner);
                 sum.merge(&interval);
@@ -222,8 +222,8 @@ impl Recorders {
 }
 
 /// All brokers together.
-pub(super) fn sum(brokers: &[Interval]) -> Interval {
-    let mut sum = Interval::new();
+pub(super) fn sum(brokers: &[IntervalStats]) -> IntervalStats {
+    let mut sum = IntervalStats::new();
     brokers.iter().for_each(|broker| sum.merge(broker));
     sum
 }
@@ -232,13 +232,13 @@ pub(super) fn sum(brokers: &[Interval]) -> Interval {
 mod tests {
     use super::*;
 
-    fn interval(latencies: impl IntoIterator<Item = u64>, errors: &[&str]) -> Interval {
-        let mut interval = Interval::new();
+    fn interval(latencies: impl IntoIterator<Item = u64>, errors: &[&str]) -> IntervalStats {
+        let mut interval = IntervalStats::new();
         for micros in latencies {
-            interval.success(1, 10);
+            interval.record_success(1, 10);
             interval.latency(Duration::from_micros(micros));
         }
-        errors.iter().for_each(|reason| interval.error(reason));
+        errors.iter().for_each(|reason| interval.record_error(reason));
         interval
     }
 
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_measured_has_no_percentiles() {
+    fn an_interval_without_latencies_has_no_percentiles() {
         assert_eq!(interval([], &["busy"]).percentiles(), None);
     }
 
@@ -273,17 +273,17 @@ mod tests {
     }
 
     #[test]
-    fn taking_empties_all_connections_and_tells_brokers_apart() {
+    fn take_resets_all_recorders_and_keeps_brokers_separate() {
         let recorders = Recorders::new(2, 2);
-        recorders.record((0, 0), |interval| interval.success(1, 10));
+        recorders.record((0, 0), |interval| interval.record_success(1, 10));
         recorders.record((0, 3), |interval| interval.latency(Duration::from_secs(1)));
-        recorders.record((1, 1), |interval| interval.success(2, 20));
-        recorders.record((1, 1), Interval::late);
+        recorders.record((1, 1), |interval| interval.record_success(2, 20));
+        recorders.record((1, 1), IntervalStats::late);
         let taken = recorders.take();
         assert_eq!(taken.iter().map(|broker| broker.messages).collect::<Vec<_>>(), [1, 2]);
         let taken = sum(&taken);
         assert_eq!((taken.messages, taken.bytes, taken.requests, taken.late), (3, 30, 2, 1));
-        assert_eq!(recorders.take(), [Interval::new(), Interval::new()]);
+        assert_eq!(recorders.take(), [IntervalStats::new(), IntervalStats::new()]);
         recorders.record((1, 0), |interval| interval.latency(Duration::from_millis(1)));
         assert_eq!(sum(&recorders.take()).percentiles().map(|points| points.max_us), Some(1_000));
     }
@@ -291,20 +291,20 @@ mod tests {
     #[test]
     fn brokers_beyond_the_limit_count_together() {
         let recorders = Recorders::new(1000, 64);
-        recorders.record((999, 7), |interval| interval.success(1, 10));
-        recorders.record((BROKERS_MAX, 7), |interval| interval.success(1, 10));
+        recorders.record((999, 7), |interval| interval.record_success(1, 10));
+        recorders.record((BROKERS_MAX, 7), |interval| interval.record_success(1, 10));
         let taken = recorders.take();
         assert_eq!((taken.len(), taken[BROKERS_MAX - 1].messages), (BROKERS_MAX, 2));
     }
 
     /// A server that answers in 1 ms stands still for the last 2.7 of 6 seconds.
     #[test]
-    fn a_server_that_stands_still_at_the_end_is_slow() {
+    fn a_stall_at_the_end_of_the_run_counts_as_latency() {
         let check = |is_open_loop, open: usize, overdue, expected: std::ops::Range<u64>| {
             let mut run = interval(std::iter::repeat_n(1_000, 3_300), &[]);
-            (0..open).for_each(|_| run.open(Duration::from_millis(2_700)));
-            let open_at_end = run.close(is_open_loop, overdue);
-            assert_eq!(open_at_end, Open { requests: open as u64, oldest_us: 2_700_000, is_unusual: true });
+            (0..open).for_each(|_| run.in_flight(Duration::from_millis(2_700)));
+            let open_at_end = run.finalize(is_open_loop, overdue);
+            assert_eq!(open_at_end, InFlightAtEnd { requests: open as u64, oldest_us: 2_700_000, is_unusual: true });
             let p99 = run.percentiles().unwrap().p99_us;
             assert!(expected.contains(&p99), "{p99}");
         };
@@ -315,30 +315,30 @@ mod tests {
 
     #[test]
     fn one_way_messages_count_when_they_are_stored() {
-        let mut sent = Interval::new();
-        (0..10).for_each(|_| sent.success(32, 320));
+        let mut sent = IntervalStats::new();
+        (0..10).for_each(|_| sent.record_success(32, 320));
         let all = sent.clone();
-        sent.keep_messages(400, "refused");
+        sent.limit_to_stored(400, "refused");
         assert_eq!(sent, all, "somebody else may send too");
-        sent.keep_messages(96, "refused");
+        sent.limit_to_stored(96, "refused");
         assert_eq!((sent.messages, sent.bytes, sent.requests, sent.errors["refused"]), (96, 960, 3, 7));
-        sent.keep_messages(0, "refused");
+        sent.limit_to_stored(0, "refused");
         assert_eq!((sent.messages, sent.requests, sent.failed()), (0, 0, 10));
     }
 
     #[test]
-    fn ordinary_requests_that_are_open_change_nothing() {
+    fn recent_in_flight_requests_do_not_change_the_percentiles() {
         let mut run = interval(std::iter::repeat_n(1_000, 1_000), &[]);
         let before = run.percentiles();
-        (0..8).for_each(|age| run.open(Duration::from_micros(100 * age)));
-        assert_eq!(run.close(false, None), Open { requests: 8, oldest_us: 700, is_unusual: false });
+        (0..8).for_each(|age| run.in_flight(Duration::from_micros(100 * age)));
+        assert_eq!(run.finalize(false, None), InFlightAtEnd { requests: 8, oldest_us: 700, is_unusual: false });
         assert_eq!(run.percentiles(), before);
     }
 
     #[test]
-    fn ages_stand_for_any_number_of_requests() {
-        let mut run = Interval::new();
-        run.close(true, Some(Overdue { requests: 123_456_789, oldest: Duration::from_secs(4) }));
+    fn sampled_ages_represent_any_number_of_requests() {
+        let mut run = IntervalStats::new();
+        run.finalize(true, Some(Overdue { requests: 123_456_789, oldest: Duration::from_secs(4) }));
         assert_eq!(run.latency.len(), 123_456_789);
         assert!((1_990_000..2_010_000).contains(&run.percentiles().unwrap().p50_us));
     }

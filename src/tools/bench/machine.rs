@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_model_is_in_cpuinfo() {
+    fn the_cpu_model_is_parsed_from_cpuinfo() {
         let check = |text: &str, expected: Option<&str>| assert_eq!(model(text).as_deref(), expected);
         check("processor\t: 0\nmodel name\t: Fast CPU @ 2 GHz\nmodel name\t: other\n", Some("Fast CPU @ 2 GHz"));
         check("processor\t: 0\n", None);

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::arguments::Sizes;
-use super::cluster::Target;
+use super::arguments::SizeRange;
+use super::cluster::TargetQueue;
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -16,44 +16,44 @@ const DEFAULT_TOPIC: &str = "TBW102";
 
 /// Makes requests. Bodies are slices of one block of random bytes: nothing is compressible, nothing is copied.
 #[derive(Debug)]
-pub(super) struct Composer {
+pub(super) struct RequestBuilder {
     group: String,
-    shape: Shape,
-    block: Bytes,
+    shape: RequestShape,
+    random_bytes: Bytes,
     /// Told apart from all other runs.
-    run: u64,
+    run_id: u64,
 }
 
 /// What requests look like.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
+pub(super) struct RequestShape {
     /// Queues of a topic that is created by sending.
     pub(super) queues: i32,
     /// Messages of one request.
     pub(super) batch: u32,
     /// Bytes of a body.
-    pub(super) sizes: Sizes,
+    pub(super) sizes: SizeRange,
     /// Whether messages say when they were sent.
     pub(super) send_time: bool,
 }
 
 /// The property with the time a message was due or sent, microseconds since the Unix epoch.
-pub(super) const SENT: &str = "BENCH_SENT";
+pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 
 /// When a request is made.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Times {
+pub(super) struct SendTimes {
     /// Its messages are born.
     pub(super) born: Millis,
     /// It was due, or is sent: microseconds since the Unix epoch.
     pub(super) due_us: i64,
 }
 
-impl Composer {
-    pub(super) fn new(group: &str, shape: Shape, run: u64) -> Composer {
+impl RequestBuilder {
+    pub(super) fn new(group: &str, shape: RequestShape, run_id: u64) -> RequestBuilder {
         let sizes = shape.sizes;
-        let block: Vec<u8> = (0..sizes.max.div_ceil(8) as u64).flat_map(|word| mix(run ^ word).to_le_bytes()).collect();
-        Composer { group: group.to_owned(), shape, block: block.into(), run }
+        let random_bytes: Vec<u8> = (0..sizes.max.div_ceil(8) as u64).flat_map(|word| mix(run_id ^ word).to_le_bytes()).collect();
+        RequestBuilder { group: group.to_owned(), shape, random_bytes: random_bytes.into(), run_id }
     }
 
     /// Messages in one request.
@@ -62,7 +62,7 @@ impl Composer {
     }
 
     /// Request `number` and the bytes of its bodies.
-    pub(super) fn request(&self, number: u64, target: &Target, now: Times) -> (Command, u64) {
+    pub(super) fn request(&self, number: u64, target: &TargetQueue, now: SendTimes) -> (Command, u64) {
         if self.shape.batch > 1 {
             return self.batch_request(number, target, now);
         }
@@ -72,7 +72,7 @@ impl Composer {
         (self.command(request::SEND_MESSAGE_V2, &properties, target, now, body), bytes)
     }
 
-    fn batch_request(&self, number: u64, target: &Target, now: Times) -> (Command, u64) {
+    fn batch_request(&self, number: u64, target: &TargetQueue, now: SendTimes) -> (Command, u64) {
         let mut encoded = BytesMut::new();
         let mut bytes = 0;
         for index in 0..self.messages() {
@@ -87,7 +87,7 @@ impl Composer {
         (self.command(request::SEND_BATCH_MESSAGE, "", target, now, encoded.freeze()), bytes)
     }
 
-    fn command(&self, code: i32, properties: &str, target: &Target, now: Times, body: Bytes) -> Command {
+    fn command(&self, code: i32, properties: &str, target: &TargetQueue, now: SendTimes, body: Bytes) -> Command {
         let mut command = Command { code, body: body.into(), ..Command::default() };
         let header = SendRequest {
             producer_group: &self.group,
@@ -110,14 +110,14 @@ impl Composer {
     fn body(&self, number: u64) -> Bytes {
         let span = (self.shape.sizes.max - self.shape.sizes.min + 1) as u64;
         let length = self.shape.sizes.min + usize::try_from(mix(number) % span).unwrap_or(0);
-        self.block.slice(..length)
+        self.random_bytes.slice(..length)
     }
 
-    fn properties(&self, number: u64, now: Times) -> String {
-        let id = format!("{:016X}{number:016X}", self.run);
-        let clients = [(key::UNIQ_KEY, id.as_str()), (key::WAIT_STORE_MSG_OK, "true")];
+    fn properties(&self, number: u64, now: SendTimes) -> String {
+        let id = format!("{:016X}{number:016X}", self.run_id);
+        let client_properties = [(key::UNIQ_KEY, id.as_str()), (key::WAIT_STORE_MSG_OK, "true")];
         let sent = self.shape.send_time.then(|| now.due_us.to_string());
-        properties::from_pairs(clients.into_iter().chain(sent.as_deref().map(|sent| (SENT, sent))))
+        properties::from_pairs(client_properties.into_iter().chain(sent.as_deref().map(|sent| (SENT_TIME_PROPERTY, sent))))
     }
 }
 
@@ -134,20 +134,20 @@ mod tests {
     use super::*;
     use crate::protocol::ids::QueueId;
 
-    fn target() -> Target {
-        Target { topic: "T".into(), broker: "broker-a".into(), address: "127.0.0.1:1".into(), queue: QueueId(3) }
+    fn target() -> TargetQueue {
+        TargetQueue { topic: "T".into(), broker: "broker-a".into(), address: "127.0.0.1:1".into(), queue: QueueId(3) }
     }
 
-    fn composer(batch: u32, min: usize, max: usize) -> Composer {
-        let shape = Shape { queues: 4, batch, sizes: Sizes { min, max }, send_time: false };
-        Composer::new("G", shape, 7)
+    fn builder(batch: u32, min: usize, max: usize) -> RequestBuilder {
+        let shape = RequestShape { queues: 4, batch, sizes: SizeRange { min, max }, send_time: false };
+        RequestBuilder::new("G", shape, 7)
     }
 
-    const NOW: Times = Times { born: Millis(9), due_us: 8_765 };
+    const NOW: SendTimes = SendTimes { born: Millis(9), due_us: 8_765 };
 
     #[test]
-    fn one_message_is_what_a_java_client_sends() {
-        let (command, bytes) = composer(1, 100, 100).request(5, &target(), NOW);
+    fn a_single_send_matches_the_java_client_request() {
+        let (command, bytes) = builder(1, 100, 100).request(5, &target(), NOW);
         let header = SendRequest::decode(&command.ext).unwrap();
         let expected = SendRequest {
             producer_group: "G",
@@ -165,17 +165,17 @@ mod tests {
     }
 
     #[test]
-    fn messages_say_when_they_were_due() {
-        let mut composer = composer(1, 1, 1);
-        composer.shape.send_time = true;
-        let (command, _) = composer.request(5, &target(), NOW);
+    fn messages_carry_their_due_time() {
+        let mut builder = builder(1, 1, 1);
+        builder.shape.send_time = true;
+        let (command, _) = builder.request(5, &target(), NOW);
         let header = SendRequest::decode(&command.ext).unwrap();
-        assert_eq!(properties::get(header.properties.unwrap(), SENT), Some("8765"));
+        assert_eq!(properties::get(header.properties.unwrap(), SENT_TIME_PROPERTY), Some("8765"));
     }
 
     #[test]
     fn a_batch_holds_its_messages() {
-        let (command, bytes) = composer(3, 10, 20).request(5, &target(), NOW);
+        let (command, bytes) = builder(3, 10, 20).request(5, &target(), NOW);
         let body = command.body.to_bytes();
         let messages: Vec<_> = batch::messages(&body).collect::<Result<_, _>>().unwrap();
         let ids: Vec<_> =
@@ -187,8 +187,8 @@ mod tests {
 
     #[test]
     fn sizes_fill_the_range() {
-        let composer = composer(1, 100, 103);
-        let sizes: std::collections::BTreeSet<usize> = (0..100).map(|number| composer.body(number).len()).collect();
+        let builder = builder(1, 100, 103);
+        let sizes: std::collections::BTreeSet<usize> = (0..100).map(|number| builder.body(number).len()).collect();
         assert_eq!(sizes, (100..=103).collect());
     }
 }

@@ -6,149 +6,149 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Error;
 use super::arguments::Warmup;
-use super::interval::{Interval, Open, sum};
-use super::report::{Second, line};
-use super::run::Load;
-use super::servers::{Needs, Servers};
-use super::warmth::Warmth;
+use super::interval::{IntervalStats, InFlightAtEnd, sum};
+use super::report::{SecondSample, progress_line};
+use super::run::RunningLoad;
+use super::servers::{ResourceUsage, Servers};
+use super::warmth::SteadyStateDetector;
 use crate::env::{Env, Usage};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// A server that is not steady by then is measured as it is. A DLedger group of Java's on two cores takes a million messages in a quarter of an hour.
-const STEADY_MAX: Duration = Duration::from_secs(1_800);
+const STEADY_WARMUP_MAX: Duration = Duration::from_secs(1_800);
 
 /// What was seen in the time that counts.
-pub(super) struct Measured {
+pub(super) struct Measurement {
     /// Broker by broker.
-    pub(super) brokers: Vec<(Interval, Open)>,
-    pub(super) total: Interval,
+    pub(super) brokers: Vec<(IntervalStats, InFlightAtEnd)>,
+    pub(super) total: IntervalStats,
     pub(super) elapsed: Duration,
     pub(super) warmup: Duration,
-    pub(super) seconds: Vec<Second>,
+    pub(super) seconds: Vec<SecondSample>,
     /// At its beginning and its end.
-    pub(super) server: Option<(Usage, Needs)>,
+    pub(super) server: Option<(Usage, ResourceUsage)>,
     /// This process, at the same moments; `None` without `/proc`.
     pub(super) generator: Option<(Usage, Usage)>,
 }
 
 /// Watches one run.
-pub(super) struct Watch<'r> {
+pub(super) struct Monitor<'r> {
     env: &'r Env,
-    load: &'r Load,
+    load: &'r RunningLoad,
     finished: bool,
     servers: Servers,
     interrupt: Signal,
     interrupted: bool,
     /// Whether progress is shown.
-    shows: bool,
+    show_progress: bool,
 }
 
-impl<'r> Watch<'r> {
-    pub(super) fn new(env: &'r Env, load: &'r Load, servers: &[u32], shows: bool) -> Result<Watch<'r>, Error> {
+impl<'r> Monitor<'r> {
+    pub(super) fn new(env: &'r Env, load: &'r RunningLoad, servers: &[u32], show_progress: bool) -> Result<Monitor<'r>, Error> {
         let interrupt = signal(SignalKind::interrupt()).map_err(Error::Start)?;
         let servers = Servers::find(servers)?;
-        Ok(Watch { env, load, finished: false, servers, interrupt, interrupted: false, shows })
+        Ok(Monitor { env, load, finished: false, servers, interrupt, interrupted: false, show_progress })
     }
 
     /// Load that does not count; returns how long it took.
     pub(super) async fn warm_up(&mut self, warmup: Warmup) -> Result<Duration, Error> {
-        let began = self.env.clock.monotonic();
-        let shows = self.shows;
-        let show = |second: &Second| {
-            if shows {
-                eprintln!("warm-up {}", line(second));
+        let started_at = self.env.clock.monotonic();
+        let show_progress = self.show_progress;
+        let show = |second: &SecondSample| {
+            if show_progress {
+                eprintln!("warm-up {}", progress_line(second));
             }
         };
         match warmup {
-            Warmup::Time(time) => drop(self.phase(time, |second, _, _| (show(second), true).1).await),
+            Warmup::Time(time) => drop(self.run_phase(time, |second, _, _| (show(second), true).1).await),
             Warmup::Steady if self.servers.is_empty() => {
                 return Err(Error::Arguments("--warmup steady looks at the processes of --server-pid".into()));
             }
             Warmup::Steady => {
-                let (mut warmth, mut messages) = (Warmth::default(), 0);
-                let goes_on = |second: &Second, seen: &Interval, server: &Usage| {
+                let (mut detector, mut messages) = (SteadyStateDetector::default(), 0);
+                let should_continue = |second: &SecondSample, interval: &IntervalStats, server: &Usage| {
                     show(second);
-                    messages += seen.messages;
-                    warmth.look(messages, server.cpu);
-                    !warmth.is_steady()
+                    messages += interval.messages;
+                    detector.record(messages, server.cpu);
+                    !detector.is_steady()
                 };
-                self.phase(STEADY_MAX, goes_on).await;
+                self.run_phase(STEADY_WARMUP_MAX, should_continue).await;
             }
         }
-        Ok(self.env.clock.monotonic().saturating_sub(began))
+        Ok(self.env.clock.monotonic().saturating_sub(started_at))
     }
 
     /// Returns after both times, or after Ctrl-C or the end of a counted load with what there is. The load has ended then.
-    pub(super) async fn measure(mut self, warmup: Warmup, duration: Duration) -> Result<Measured, Error> {
+    pub(super) async fn measure(mut self, warmup: Warmup, duration: Duration) -> Result<Measurement, Error> {
         let warmup = self.warm_up(warmup).await?;
-        let before = self.servers.look();
+        let before = self.servers.sample();
         let generator_before = Usage::now().ok();
         let mut seconds = Vec::new();
-        let began = self.env.clock.monotonic();
-        let shows = self.shows;
-        let keep = |second: &Second, _: &Interval, _: &Usage| {
-            if shows {
-                eprintln!("{}", line(second));
+        let started_at = self.env.clock.monotonic();
+        let show_progress = self.show_progress;
+        let record_second = |second: &SecondSample, _: &IntervalStats, _: &Usage| {
+            if show_progress {
+                eprintln!("{}", progress_line(second));
             }
             seconds.push(second.clone());
             true
         };
-        let mut brokers = self.phase(duration, keep).await;
-        self.load.cluster.lanes.cancel();
-        let elapsed = self.env.clock.monotonic().saturating_sub(began);
+        let mut brokers = self.run_phase(duration, record_second).await;
+        self.load.cluster.workers.cancel();
+        let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         let overdue = self.load.sending.as_ref().map(|sending| (sending.overdue)());
-        let after = self.servers.needs();
+        let after = self.servers.resource_usage();
         let generator = generator_before.zip(Usage::now().ok());
-        self.load.cluster.lanes.ended().await;
+        self.load.cluster.workers.ended().await;
         merge(&mut brokers, self.load.recorders.take());
-        let mut open = vec![Open::default(); brokers.len()];
+        let mut in_flight = vec![InFlightAtEnd::default(); brokers.len()];
         if let Some(sending) = &self.load.sending {
             let mut overdue = overdue.unwrap_or_default();
             overdue.resize(brokers.len(), None);
-            for ((broker, open), overdue) in brokers.iter_mut().zip(&mut open).zip(overdue) {
-                *open = broker.close(sending.is_open_loop, overdue.filter(|_| !self.finished));
+            for ((broker, in_flight), overdue) in brokers.iter_mut().zip(&mut in_flight).zip(overdue) {
+                *in_flight = broker.finalize(sending.is_open_loop, overdue.filter(|_| !self.finished));
             }
             if let Some(stored) = &sending.stored {
-                stored.correct(&self.load.cluster, &mut brokers).await;
+                stored.correct_results(&self.load.cluster, &mut brokers).await;
             }
         }
         let server = (!self.servers.is_empty()).then_some((before, after));
         let total = sum(&brokers);
-        let brokers = brokers.into_iter().zip(open).collect();
-        Ok(Measured { brokers, total, elapsed, warmup, seconds, server, generator })
+        let brokers = brokers.into_iter().zip(in_flight).collect();
+        Ok(Measurement { brokers, total, elapsed, warmup, seconds, server, generator })
     }
 
     /// One look a second, as long as it is wanted; returns the sum of what was seen, broker by broker.
-    async fn phase(
+    async fn run_phase(
         &mut self,
         length: Duration,
-        mut goes_on: impl FnMut(&Second, &Interval, &Usage) -> bool,
-    ) -> Vec<Interval> {
-        let began = self.env.clock.monotonic();
-        let (mut brokers, mut last, mut wanted) = (Vec::new(), Duration::ZERO, true);
-        while last < length && wanted && !self.interrupted && !self.finished {
+        mut should_continue: impl FnMut(&SecondSample, &IntervalStats, &Usage) -> bool,
+    ) -> Vec<IntervalStats> {
+        let started_at = self.env.clock.monotonic();
+        let (mut brokers, mut last, mut continues) = (Vec::new(), Duration::ZERO, true);
+        while last < length && continues && !self.interrupted && !self.finished {
             let wake = length.min(last + SECOND);
-            let at = self.env.clock.monotonic().saturating_sub(began);
+            let at = self.env.clock.monotonic().saturating_sub(started_at);
             tokio::select! {
                 () = tokio::time::sleep(wake.saturating_sub(at)) => {}
                 _ = self.interrupt.recv() => self.interrupted = true,
-                () = self.load.finish.reached() => self.finished = true,
+                () = self.load.completion.wait() => self.finished = true,
             }
-            let seen = self.load.recorders.take();
-            let all = sum(&seen);
-            let at = self.env.clock.monotonic().saturating_sub(began);
-            wanted = goes_on(&Second::new(at, at.saturating_sub(last), &all), &all, &self.servers.look());
+            let intervals = self.load.recorders.take();
+            let all = sum(&intervals);
+            let at = self.env.clock.monotonic().saturating_sub(started_at);
+            continues = should_continue(&SecondSample::new(at, at.saturating_sub(last), &all), &all, &self.servers.sample());
             last = at;
-            merge(&mut brokers, seen);
+            merge(&mut brokers, intervals);
         }
         brokers
     }
 }
 
-fn merge(sums: &mut Vec<Interval>, seen: Vec<Interval>) {
+fn merge(sums: &mut Vec<IntervalStats>, intervals: Vec<IntervalStats>) {
     if sums.is_empty() {
-        *sums = seen;
+        *sums = intervals;
     } else {
-        sums.iter_mut().zip(&seen).for_each(|(sum, seen)| sum.merge(seen));
+        sums.iter_mut().zip(&intervals).for_each(|(sum, intervals)| sum.merge(intervals));
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::interval::{Interval, Open, Percentiles};
+use super::interval::{IntervalStats, InFlightAtEnd, Percentiles};
 use super::machine::Machine;
-use super::progress::Measured;
-use super::servers::Needs;
+use super::progress::Measurement;
+use super::servers::ResourceUsage;
 use crate::env::Usage;
 
 /// One run. Times are microseconds, sizes bytes, unless the name says else.
@@ -25,13 +25,13 @@ pub(super) struct Report {
     pub(super) settings: Settings,
     pub(super) result: Totals,
     /// The same of each broker.
-    pub(super) brokers: Vec<Broker>,
+    pub(super) brokers: Vec<BrokerTotals>,
     /// The processes of `--server-pid`, added up.
-    pub(super) server: Option<Server>,
+    pub(super) server: Option<ServerUsage>,
     /// The load generator itself, so that a figure it limits is not taken for the server's.
-    pub(super) generator: Option<Generator>,
+    pub(super) generator: Option<GeneratorUsage>,
     /// One for each second of the measured time.
-    pub(super) seconds: Vec<Second>,
+    pub(super) seconds: Vec<SecondSample>,
 }
 
 /// What was asked for.
@@ -69,12 +69,12 @@ pub(super) struct Totals {
     /// arrival.
     pub(super) latency: Option<Percentiles>,
     /// Sends without an answer when time was over.
-    pub(super) open_at_end: Open,
+    pub(super) open_at_end: InFlightAtEnd,
 }
 
 /// What one broker did.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Broker {
+pub(super) struct BrokerTotals {
     pub(super) name: String,
     #[serde(flatten)]
     pub(super) result: Totals,
@@ -82,7 +82,7 @@ pub(super) struct Broker {
 
 /// The server's processes over the measured time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Server {
+pub(super) struct ServerUsage {
     pub(super) cpu_s: f64,
     pub(super) cpu_us_per_message: Option<f64>,
     /// At the end, each process by itself.
@@ -97,7 +97,7 @@ pub(super) struct Server {
 
 /// The load generator over the measured time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Generator {
+pub(super) struct GeneratorUsage {
     pub(super) cpu_s: f64,
     /// CPU time over time: how many cores it kept busy.
     pub(super) cores: f64,
@@ -105,7 +105,7 @@ pub(super) struct Generator {
 
 /// One look.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Second {
+pub(super) struct SecondSample {
     /// Its end, seconds from the start of its phase.
     pub(super) at_s: f64,
     pub(super) messages_per_s: f64,
@@ -114,7 +114,7 @@ pub(super) struct Second {
 }
 
 impl Totals {
-    pub(super) fn new(total: &Interval, open_at_end: Open, elapsed: Duration) -> Totals {
+    pub(super) fn new(total: &IntervalStats, open_at_end: InFlightAtEnd, elapsed: Duration) -> Totals {
         Totals {
             elapsed_s: elapsed.as_secs_f64(),
             messages: total.messages,
@@ -130,10 +130,10 @@ impl Totals {
     }
 }
 
-impl Open {
+impl InFlightAtEnd {
     /// Of several brokers.
-    pub(super) fn plus(self, other: Open) -> Open {
-        Open {
+    pub(super) fn plus(self, other: InFlightAtEnd) -> InFlightAtEnd {
+        InFlightAtEnd {
             requests: self.requests + other.requests,
             oldest_us: self.oldest_us.max(other.oldest_us),
             is_unusual: self.is_unusual || other.is_unusual,
@@ -141,34 +141,34 @@ impl Open {
     }
 }
 
-impl Server {
+impl ServerUsage {
     #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 messages")]
-    pub(super) fn new(before: &Usage, after: &Needs, messages: u64) -> Server {
+    pub(super) fn new(before: &Usage, after: &ResourceUsage, messages: u64) -> ServerUsage {
         let cpu = after.usage.cpu.saturating_sub(before.cpu).as_secs_f64();
-        Server {
+        ServerUsage {
             cpu_s: cpu,
             cpu_us_per_message: (messages > 0).then(|| cpu * 1e6 / messages as f64),
             rss_bytes: after.usage.resident_bytes,
-            pss_bytes: after.shared_once_bytes,
+            pss_bytes: after.pss_bytes,
             threads: after.usage.threads,
             ended: after.ended.clone(),
         }
     }
 }
 
-impl Generator {
-    pub(super) fn new(before: &Usage, after: &Usage, measured: &Measured) -> Generator {
+impl GeneratorUsage {
+    pub(super) fn new(before: &Usage, after: &Usage, measured: &Measurement) -> GeneratorUsage {
         let cpu_s = after.cpu.saturating_sub(before.cpu).as_secs_f64();
         let elapsed = measured.elapsed.as_secs_f64();
-        Generator { cpu_s, cores: if elapsed > 0.0 { cpu_s / elapsed } else { 0.0 } }
+        GeneratorUsage { cpu_s, cores: if elapsed > 0.0 { cpu_s / elapsed } else { 0.0 } }
     }
 }
 
-impl Second {
-    pub(super) fn new(at: Duration, took: Duration, interval: &Interval) -> Second {
-        Second {
+impl SecondSample {
+    pub(super) fn new(at: Duration, elapsed: Duration, interval: &IntervalStats) -> SecondSample {
+        SecondSample {
             at_s: at.as_secs_f64(),
-            messages_per_s: per_second(interval.messages, took),
+            messages_per_s: per_second(interval.messages, elapsed),
             failed: interval.failed(),
             latency: interval.percentiles(),
         }
@@ -181,15 +181,15 @@ fn per_second(count: u64, elapsed: Duration) -> f64 {
 }
 
 /// One line of live progress.
-pub(super) fn line(second: &Second) -> String {
+pub(super) fn progress_line(second: &SecondSample) -> String {
     let mut text = format!("{:>5.0} s  {:>9.0} messages/s", second.at_s, second.messages_per_s);
     if let Some(latency) = &second.latency {
         let _ = write!(
             text,
             "  p50 {:>9}  p99 {:>9}  max {:>9}",
-            time(latency.p50_us),
-            time(latency.p99_us),
-            time(latency.max_us)
+            format_micros(latency.p50_us),
+            format_micros(latency.p99_us),
+            format_micros(latency.max_us)
         );
     }
     if second.failed > 0 {
@@ -216,14 +216,14 @@ pub(super) fn table(report: &Report) -> String {
             ("p99.9", latency.p99_9_us),
             ("max", latency.max_us),
         ];
-        rows.extend(points.map(|(name, micros)| (format!("latency {name}"), time(micros))));
+        rows.extend(points.map(|(name, micros)| (format!("latency {name}"), format_micros(micros))));
     }
     if result.sent_late > 0 {
         rows.push(("sent late".into(), format!("{}, because the load generator had no processor", result.sent_late)));
     }
-    let open = &result.open_at_end;
-    if open.is_unusual {
-        let text = format!("{} sends, for up to {}: they count with their age", open.requests, time(open.oldest_us));
+    let in_flight = &result.open_at_end;
+    if in_flight.is_unusual {
+        let text = format!("{} sends, for up to {}: they count with their age", in_flight.requests, format_micros(in_flight.oldest_us));
         rows.push(("open at the end".into(), text));
     }
     rows.extend(result.errors.iter().map(|(reason, count)| (format!("failed: {reason}"), count.to_string())));
@@ -249,20 +249,20 @@ pub(super) fn table(report: &Report) -> String {
 fn broker_row(result: &Totals) -> String {
     let mut text = format!("{:.0} messages/s", result.messages_per_s);
     if let Some(latency) = &result.latency {
-        let _ = write!(text, ", p50 {}, p99 {}", time(latency.p50_us), time(latency.p99_us));
+        let _ = write!(text, ", p50 {}, p99 {}", format_micros(latency.p50_us), format_micros(latency.p99_us));
     }
     let failed: u64 = result.errors.values().sum();
     if failed > 0 {
         let _ = write!(text, ", {failed} failed");
     }
     if result.open_at_end.is_unusual {
-        let _ = write!(text, ", {} open for up to {}", result.open_at_end.requests, time(result.open_at_end.oldest_us));
+        let _ = write!(text, ", {} open for up to {}", result.open_at_end.requests, format_micros(result.open_at_end.oldest_us));
     }
     text
 }
 
 /// All reasons with their counts in one line.
-pub(super) fn reasons(errors: &BTreeMap<String, u64>) -> String {
+pub(super) fn error_summary(errors: &BTreeMap<String, u64>) -> String {
     if errors.is_empty() {
         return "no answer came".to_owned();
     }
@@ -271,7 +271,7 @@ pub(super) fn reasons(errors: &BTreeMap<String, u64>) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
-fn time(micros: u64) -> String {
+fn format_micros(micros: u64) -> String {
     match micros {
         0..1_000 => format!("{micros} us"),
         1_000..1_000_000 => format!("{:.2} ms", micros as f64 / 1e3),
@@ -289,20 +289,20 @@ mod tests {
     use super::*;
 
     fn report() -> Report {
-        let mut total = Interval::new();
+        let mut total = IntervalStats::new();
         for micros in 1..=1000 {
-            total.success(1, 1024);
+            total.record_success(1, 1024);
             total.latency(Duration::from_micros(micros * 10));
         }
-        total.error("code 2 SYSTEM_BUSY");
+        total.record_error("code 2 SYSTEM_BUSY");
         total.late();
         let usage = |millis, resident_bytes| Usage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
-        let needs = Needs { usage: usage(110, 3 << 20), shared_once_bytes: Some(2 << 20), ended: vec![77] };
-        let open = Open { requests: 8, oldest_us: 2_700_000, is_unusual: true };
-        let result = Totals::new(&total, open, Duration::from_secs(2));
-        let quiet = Totals::new(&Interval::new(), Open::default(), Duration::from_secs(2));
+        let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), ended: vec![77] };
+        let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };
+        let result = Totals::new(&total, in_flight, Duration::from_secs(2));
+        let quiet = Totals::new(&IntervalStats::new(), InFlightAtEnd::default(), Duration::from_secs(2));
         let brokers =
-            vec![Broker { name: "a".into(), result: result.clone() }, Broker { name: "b".into(), result: quiet }];
+            vec![BrokerTotals { name: "a".into(), result: result.clone() }, BrokerTotals { name: "b".into(), result: quiet }];
         Report {
             load: "send",
             date: "2026-01-01T00:00:00+00:00".into(),
@@ -311,14 +311,14 @@ mod tests {
             settings: Settings { rate: Some(500.0), ..Settings::default() },
             result,
             brokers,
-            server: Some(Server::new(&usage(100, 0), &needs, total.messages)),
-            generator: Some(Generator { cpu_s: 1.0, cores: 0.5 }),
-            seconds: vec![Second::new(Duration::from_secs(2), Duration::from_secs(2), &total)],
+            server: Some(ServerUsage::new(&usage(100, 0), &resources, total.messages)),
+            generator: Some(GeneratorUsage { cpu_s: 1.0, cores: 0.5 }),
+            seconds: vec![SecondSample::new(Duration::from_secs(2), Duration::from_secs(2), &total)],
         }
     }
 
     #[test]
-    fn the_table_says_it_all() {
+    fn the_table_lists_every_result() {
         let expected = "\
 messages                    1000 in 2.0 s
 throughput                  500 messages/s, 0.5 MiB/s
@@ -343,19 +343,19 @@ b                           0 messages/s
     }
 
     #[test]
-    fn a_line_of_progress() {
+    fn progress_line_shows_rate_latency_and_failures() {
         let mut second = report().seconds.remove(0);
         assert_eq!(
-            line(&second),
+            progress_line(&second),
             "    2 s        500 messages/s  p50   5.00 ms  p99   9.90 ms  max  10.01 ms  1 failed"
         );
         second.latency = None;
         second.failed = 0;
-        assert_eq!(line(&second), "    2 s        500 messages/s");
+        assert_eq!(progress_line(&second), "    2 s        500 messages/s");
     }
 
     #[test]
-    fn json_has_what_a_program_looks_for() {
+    fn json_report_has_the_expected_fields() {
         let json = serde_json::to_value(report()).unwrap();
         let check = |pointer: &str, expected: serde_json::Value| assert_eq!(json.pointer(pointer), Some(&expected));
         check("/result/messages_per_s", 500.0.into());

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::arguments::{Arguments, Command, Mode, Shared, Warmup, What};
-use super::cluster::{self, Cluster, Role, Target};
-use super::finish::Finish;
-use super::interval::{Interval, Open, Recorders};
+use super::arguments::{Arguments, Command, Mode, CommonArguments, Warmup, Workload};
+use super::cluster::{self, Cluster, Role, TargetQueue};
+use super::finish::Completion;
+use super::interval::{IntervalStats, InFlightAtEnd, Recorders};
 use super::machine::{self, Machine};
-use super::progress::{Measured, Watch};
-use super::report::{self, Broker, Generator, Report, Server, Settings, Totals};
-use super::send::{self, Sending};
+use super::progress::{Measurement, Monitor};
+use super::report::{self, BrokerTotals, GeneratorUsage, Report, ServerUsage, Settings, Totals};
+use super::send::{self, SendState};
 use super::servers::{self, Servers};
 use super::{Error, colocated, consume};
 use crate::env::{Clock, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
@@ -24,29 +24,29 @@ use crate::remoting::{CallError, PushError};
 const TARGETS_NAMED_MAX: usize = 64;
 
 /// Load that runs.
-pub(super) struct Load {
+pub(super) struct RunningLoad {
     pub(super) cluster: Cluster,
-    pub(super) targets: Vec<Target>,
+    pub(super) targets: Vec<TargetQueue>,
     pub(super) role: Role,
     pub(super) recorders: Arc<Recorders>,
     /// Reached before its time when the load is counted.
-    pub(super) finish: Arc<Finish>,
+    pub(super) completion: Arc<Completion>,
     /// Of a load of sends.
-    pub(super) sending: Option<Sending>,
+    pub(super) sending: Option<SendState>,
 }
 
-impl What {
-    pub(super) fn shared(&self) -> &Shared {
+impl Workload {
+    pub(super) fn shared(&self) -> &CommonArguments {
         match self {
-            What::Send(send) => &send.shared,
-            What::Consume(consume) => &consume.shared,
+            Workload::Send(send) => &send.shared,
+            Workload::Consume(consume) => &consume.shared,
         }
     }
 
     fn settings(&self) -> Result<Settings, Error> {
         match self {
-            What::Send(send) => send_settings(send),
-            What::Consume(consume) => Ok(consume_settings(consume)),
+            Workload::Send(send) => send_settings(send),
+            Workload::Consume(consume) => Ok(consume_settings(consume)),
         }
     }
 }
@@ -72,10 +72,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     let report = runtime.block_on(measure(load, &env, true))?;
     print(&report::table(&report));
     if let Some(path) = &shared.json {
-        write(&env, path, &report)?;
+        write_json(&env, path, &report)?;
     }
     if report.result.requests == 0 && (report.load == "send" || !report.result.errors.is_empty()) {
-        return Err(Error::NothingDone { reasons: report::reasons(&report.result.errors) });
+        return Err(Error::NothingDone { reasons: report::error_summary(&report.result.errors) });
     }
     match report.server.as_ref().and_then(|server| server.ended.first()) {
         Some(pid) => Err(servers::ended(*pid)),
@@ -84,18 +84,18 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
 }
 
 /// One run; `shows` its progress or not.
-pub(super) async fn measure(what: &What, env: &Env, shows: bool) -> Result<Report, Error> {
-    let (shared, settings) = (what.shared(), what.settings()?);
+pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool) -> Result<Report, Error> {
+    let (shared, settings) = (workload.shared(), workload.settings()?);
     let pids = shared.server_pids();
     // Found before the load begins, so that a wrong number costs nobody the time of a run.
     Servers::find(&pids)?;
     let mut warmup = shared.warmup;
-    if matches!(what, What::Send(send) if send.mode == Mode::Oneway) && warmup != Warmup::Time(Duration::ZERO) {
+    if matches!(workload, Workload::Send(send) if send.mode == Mode::Oneway) && warmup != Warmup::Time(Duration::ZERO) {
         // What is stored is counted from start to end, so nothing of the warm-up may be under way when it begins.
-        let load = start(what, env).await?;
-        let warmed = Watch::new(env, &load, &pids, shows)?.warm_up(warmup).await;
-        load.cluster.lanes.cancel();
-        load.cluster.lanes.ended().await;
+        let load = start(workload, env).await?;
+        let warmed = Monitor::new(env, &load, &pids, show_progress)?.warm_up(warmup).await;
+        load.cluster.workers.cancel();
+        load.cluster.workers.ended().await;
         if let Some(stored) = load.sending.as_ref().and_then(|sending| sending.stored.as_ref()) {
             stored.settle(&load.cluster).await;
         }
@@ -103,50 +103,50 @@ pub(super) async fn measure(what: &What, env: &Env, shows: bool) -> Result<Repor
         warmed?;
         warmup = Warmup::Time(Duration::ZERO);
     }
-    let load = start(what, env).await?;
-    let watched = match Watch::new(env, &load, &pids, shows) {
-        Ok(watch) => watch.measure(warmup, shared.duration).await,
+    let load = start(workload, env).await?;
+    let measurement = match Monitor::new(env, &load, &pids, show_progress) {
+        Ok(monitor) => monitor.measure(warmup, shared.duration).await,
         Err(error) => Err(error),
     };
     let targets = load.end().await;
-    Ok(report(what, env, settings, &targets, watched?))
+    Ok(report(workload, env, settings, &targets, measurement?))
 }
 
-async fn start(what: &What, env: &Env) -> Result<Load, Error> {
+async fn start(workload: &Workload, env: &Env) -> Result<RunningLoad, Error> {
     // A run ends its own tasks, not those of others.
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
-    match what {
-        What::Send(arguments) => send::start(arguments, &env).await,
-        What::Consume(arguments) => consume::start(arguments, &env).await,
+    match workload {
+        Workload::Send(arguments) => send::start(arguments, &env).await,
+        Workload::Consume(arguments) => consume::start(arguments, &env).await,
     }
 }
 
-fn report(what: &What, env: &Env, settings: Settings, targets: &[Target], measured: Measured) -> Report {
-    let open = measured.brokers.iter().fold(Open::default(), |sum, (_, open)| sum.plus(*open));
-    let names = cluster::by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
-    let broker = |(name, (interval, open)): (String, &(Interval, Open))| Broker {
+fn report(workload: &Workload, env: &Env, settings: Settings, targets: &[TargetQueue], measured: Measurement) -> Report {
+    let in_flight = measured.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
+    let broker_names = cluster::by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
+    let broker = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
         name,
-        result: Totals::new(interval, *open, measured.elapsed),
+        result: Totals::new(interval, *in_flight, measured.elapsed),
     };
     Report {
-        load: if matches!(what, What::Send(_)) { "send" } else { "consume" },
+        load: if matches!(workload, Workload::Send(_)) { "send" } else { "consume" },
         date: date(env.clock.as_ref()),
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
-        settings: Settings { targets: self::names(targets), warmup_s: measured.warmup.as_secs_f64(), ..settings },
-        result: Totals::new(&measured.total, open, measured.elapsed),
-        brokers: names.zip(&measured.brokers).map(broker).collect(),
-        server: measured.server.as_ref().map(|(before, after)| Server::new(before, after, measured.total.messages)),
-        generator: measured.generator.as_ref().map(|(before, after)| Generator::new(before, after, &measured)),
+        settings: Settings { targets: self::target_names(targets), warmup_s: measured.warmup.as_secs_f64(), ..settings },
+        result: Totals::new(&measured.total, in_flight, measured.elapsed),
+        brokers: broker_names.zip(&measured.brokers).map(broker).collect(),
+        server: measured.server.as_ref().map(|(before, after)| ServerUsage::new(before, after, measured.total.messages)),
+        generator: measured.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measured)),
         seconds: measured.seconds,
     }
 }
 
-impl Load {
+impl RunningLoad {
     /// Ends the lanes, leaves the brokers and closes all connections; returns what the load went to.
-    async fn end(self) -> Vec<Target> {
-        self.cluster.lanes.cancel();
-        self.cluster.lanes.ended().await;
+    async fn end(self) -> Vec<TargetQueue> {
+        self.cluster.workers.cancel();
+        self.cluster.workers.ended().await;
         self.cluster.leave(&self.targets, &self.role).await;
         self.cluster.close().await;
         self.targets
@@ -154,9 +154,9 @@ impl Load {
 }
 
 /// Why a request was no success, as few different texts as there are reasons.
-pub(super) fn failure(answer: &Result<Answer, CallError>) -> String {
-    let reason = match answer {
-        Ok(answer) => return format!("code {} {}", answer.code, response_name(answer.code).unwrap_or("unknown")),
+pub(super) fn failure_reason(response: &Result<Answer, CallError>) -> String {
+    let reason = match response {
+        Ok(response) => return format!("code {} {}", response.code, response_name(response.code).unwrap_or("unknown")),
         Err(CallError::Push(PushError::Closed(_)) | CallError::Closed(_)) => "connection closed",
         Err(CallError::Push(PushError::Full { .. })) => "socket takes no more",
         Err(CallError::Push(PushError::TooLong { .. })) => "longer than a frame",
@@ -175,7 +175,7 @@ fn send_settings(arguments: &super::arguments::SendArguments) -> Result<Settings
     };
     Ok(Settings {
         mode,
-        requests_in_flight: arguments.lanes_per_connection()?,
+        requests_in_flight: arguments.workers_per_connection()?,
         messages_per_request: arguments.batch,
         size_min: Some(arguments.size.min),
         size_max: Some(arguments.size.max),
@@ -193,7 +193,7 @@ fn consume_settings(arguments: &super::arguments::ConsumeArguments) -> Settings 
     }
 }
 
-fn shared_settings(shared: &Shared) -> Settings {
+fn shared_settings(shared: &CommonArguments) -> Settings {
     Settings {
         namesrv: shared.namesrv().to_owned(),
         topic: shared.topic.clone(),
@@ -204,9 +204,9 @@ fn shared_settings(shared: &Shared) -> Settings {
 }
 
 /// The first of them: ten thousand topics have forty thousand.
-fn names(targets: &[Target]) -> Vec<String> {
+fn target_names(targets: &[TargetQueue]) -> Vec<String> {
     let name =
-        |target: &Target| format!("{} {} {} queue {}", target.broker, target.address, target.topic, target.queue);
+        |target: &TargetQueue| format!("{} {} {} queue {}", target.broker, target.address, target.topic, target.queue);
     targets.iter().take(TARGETS_NAMED_MAX).map(name).collect()
 }
 
@@ -221,7 +221,7 @@ pub(super) fn print(text: &str) {
     }
 }
 
-fn write(env: &Env, path: &Path, report: &Report) -> Result<(), Error> {
+fn write_json(env: &Env, path: &Path, report: &Report) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.display().to_string(), source };
     let json = serde_json::to_vec_pretty(report).map_err(|error| failed(error.into()))?;
     let path = if path.is_absolute() { path.to_owned() } else { Path::new(".").join(path) };

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The runtime's timers go by milliseconds and wake up to 3 ms late. A lane that woke later than this had no processor.
-const TIMER_ERROR: Duration = Duration::from_millis(5);
+const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// When the requests to one broker are due. Shared by its lanes.
 ///
@@ -19,7 +19,7 @@ pub(super) struct Schedule {
     /// Requests a second to all brokers; `None` for the closed loop.
     rate: Option<f64>,
     /// Of this broker, and how many there are.
-    place: (u64, u64),
+    broker_slot: (u64, u64),
     next: AtomicU64,
 }
 
@@ -34,54 +34,54 @@ pub(super) struct Overdue {
 impl Schedule {
     /// Of one broker of several.
     pub(super) fn new(requests_per_second: Option<f64>, broker: usize, brokers: usize) -> Schedule {
-        Schedule { rate: requests_per_second, place: (broker as u64, brokers as u64), next: AtomicU64::new(0) }
+        Schedule { rate: requests_per_second, broker_slot: (broker as u64, brokers as u64), next: AtomicU64::new(0) }
     }
 
     /// The number of the next request, and when it is due, counted from the start; `None`: as soon as there is a lane for it.
     pub(super) fn take(&self) -> (u64, Option<Duration>) {
-        let number = self.number(self.next.fetch_add(1, Ordering::Relaxed));
-        (number, self.rate.map(|rate| due(number, rate)))
+        let request_number = self.request_number(self.next.fetch_add(1, Ordering::Relaxed));
+        (request_number, self.rate.map(|rate| due(request_number, rate)))
     }
 
     /// What nobody has taken although it is due by now. Only of an open loop.
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
-        let first = self.number(self.next.load(Ordering::Relaxed));
+        let first = self.request_number(self.next.load(Ordering::Relaxed));
         let oldest = now.checked_sub(due(first, self.rate?)).filter(|age| !age.is_zero())?;
         #[expect(clippy::cast_precision_loss, reason = "a handful of brokers")]
-        let own_rate = self.rate? / self.place.1 as f64;
+        let own_rate = self.rate? / self.broker_slot.1 as f64;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive count")]
         let requests = (oldest.as_secs_f64() * own_rate).ceil() as u64;
         Some(Overdue { requests, oldest })
     }
 
-    fn number(&self, own: u64) -> u64 {
-        self.place.0 + own * self.place.1
+    fn request_number(&self, local_index: u64) -> u64 {
+        self.broker_slot.0 + local_index * self.broker_slot.1
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 requests")]
-fn due(number: u64, rate: f64) -> Duration {
-    Duration::from_secs_f64(number as f64 / rate)
+fn due(request_number: u64, rate: f64) -> Duration {
+    Duration::from_secs_f64(request_number as f64 / rate)
 }
 
 /// When a request went out, against when it was due. All times count from the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Departure {
+pub(super) struct SendTiming {
     /// Its latency counts from here.
-    pub(super) counts_from: Duration,
+    pub(super) latency_start: Duration,
     /// The load generator itself was so late that the load was not what was asked for.
     pub(super) is_late: bool,
 }
 
-impl Departure {
+impl SendTiming {
     /// Of a request that was due at `due` and is sent at `now`.
     ///
     /// `slept`: the lane was free before and slept until `due`. No server can make it late then, so the request counts from `now`.
     /// Otherwise the lane waited for an answer, and the request counts from `due`.
-    pub(super) fn new(due: Duration, slept: bool, now: Duration) -> Departure {
-        Departure {
-            counts_from: if slept { now.max(due) } else { due },
-            is_late: slept && now.saturating_sub(due) > TIMER_ERROR,
+    pub(super) fn new(due: Duration, slept: bool, now: Duration) -> SendTiming {
+        SendTiming {
+            latency_start: if slept { now.max(due) } else { due },
+            is_late: slept && now.saturating_sub(due) > TIMER_TOLERANCE,
         }
     }
 }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_take_turns_whatever_one_of_them_does() {
+    fn a_slow_broker_does_not_shift_the_schedule_of_others() {
         let schedules = [0, 1].map(|broker| Schedule::new(Some(1000.0), broker, 2));
         let taken: Vec<_> = (0..3).map(|_| schedules[1].take()).collect();
         assert_eq!(taken, [(1, Some(ms(1))), (3, Some(ms(3))), (5, Some(ms(5)))]);
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn latency_counts_from_the_due_time_unless_the_generator_was_late() {
-        let check = |slept, now, counts_from, is_late| {
-            assert_eq!(Departure::new(ms(100), slept, now), Departure { counts_from, is_late });
+        let check = |slept, now, latency_start, is_late| {
+            assert_eq!(SendTiming::new(ms(100), slept, now), SendTiming { latency_start, is_late });
         };
         check(false, ms(100), ms(100), false);
         check(false, ms(900), ms(100), false);
@@ -133,11 +133,11 @@ mod tests {
         let schedule = Schedule::new(Some(100.0), 0, 1);
         let (mut free_at, mut slow) = (ms(0), 0);
         for _ in 0..200 {
-            let (number, due) = schedule.take();
+            let (request_number, due) = schedule.take();
             let due = due.unwrap();
             let (slept, sent) = (free_at < due, free_at.max(due));
-            free_at = sent + if number == 50 { ms(1_000) } else { ms(1) };
-            if free_at - Departure::new(due, slept, sent).counts_from > ms(100) {
+            free_at = sent + if request_number == 50 { ms(1_000) } else { ms(1) };
+            if free_at - SendTiming::new(due, slept, sent).latency_start > ms(100) {
                 slow += 1;
             }
         }

@@ -17,10 +17,10 @@ struct Process {
 
 /// What they need together.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Needs {
+pub(super) struct ResourceUsage {
     pub(super) usage: Usage,
     /// Pages that they share count once; `None` where the kernel does not tell.
-    pub(super) shared_once_bytes: Option<u64>,
+    pub(super) pss_bytes: Option<u64>,
     /// Processes that have ended.
     pub(super) ended: Vec<u32>,
 }
@@ -28,8 +28,8 @@ pub(super) struct Needs {
 impl Servers {
     /// All of them must be there when a run begins.
     pub(super) fn find(pids: &[u32]) -> Result<Servers, Error> {
-        let find = |pid: &u32| match Usage::of(*pid) {
-            Ok(_) if Usage::has_ended(*pid) => Err(ended(*pid)),
+        let find = |pid: &u32| match Usage::from_pid(*pid) {
+            Ok(_) if Usage::has_exited(*pid) => Err(ended(*pid)),
             Ok(usage) => Ok(Process { pid: *pid, usage, ended: false }),
             Err(source) => Err(Error::Server { pid: *pid, source }),
         };
@@ -41,26 +41,26 @@ impl Servers {
     }
 
     /// CPU of all since their starts, those that have ended included; memory and threads of those that live.
-    pub(super) fn look(&mut self) -> Usage {
-        self.0.iter_mut().map(Process::look).fold(Usage::default(), Usage::plus)
+    pub(super) fn sample(&mut self) -> Usage {
+        self.0.iter_mut().map(Process::sample).fold(Usage::default(), Usage::plus)
     }
 
     /// A look that takes longer, for memory.
-    pub(super) fn needs(&mut self) -> Needs {
-        let usage = self.look();
-        let living = self.0.iter().filter(|process| !process.ended);
-        let shared_once = living.map(|process| Usage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
+    pub(super) fn resource_usage(&mut self) -> ResourceUsage {
+        let usage = self.sample();
+        let running = self.0.iter().filter(|process| !process.ended);
+        let pss = running.map(|process| Usage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
         let ended = self.0.iter().filter(|process| process.ended).map(|process| process.pid).collect();
-        Needs { usage, shared_once_bytes: shared_once, ended }
+        ResourceUsage { usage, pss_bytes: pss, ended }
     }
 }
 
 impl Process {
-    fn look(&mut self) -> Usage {
-        let seen = if self.ended { None } else { Usage::of(self.pid).ok() };
-        let cpu = seen.map_or(Duration::ZERO, |usage| usage.cpu).max(self.usage.cpu);
-        self.ended = seen.is_none() || Usage::has_ended(self.pid);
-        self.usage = match seen {
+    fn sample(&mut self) -> Usage {
+        let sampled = if self.ended { None } else { Usage::from_pid(self.pid).ok() };
+        let cpu = sampled.map_or(Duration::ZERO, |usage| usage.cpu).max(self.usage.cpu);
+        self.ended = sampled.is_none() || Usage::has_exited(self.pid);
+        self.usage = match sampled {
             Some(usage) if !self.ended => usage,
             _ => Usage { cpu, ..Usage::default() },
         };
@@ -82,18 +82,18 @@ mod tests {
         let sleep = || std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let (mut child, mut other) = (sleep(), sleep());
         let mut servers = Servers::find(&[child.id(), other.id()]).unwrap();
-        let both = servers.needs();
-        assert!(both.usage.threads == 2 && both.ended.is_empty() && both.shared_once_bytes.is_some());
+        let both = servers.resource_usage();
+        assert!(both.usage.threads == 2 && both.ended.is_empty() && both.pss_bytes.is_some());
         child.kill().unwrap();
         // Its parent has not looked yet, so the kernel still has a line for it.
-        while !Usage::has_ended(child.id()) {
+        while !Usage::has_exited(child.id()) {
             std::thread::yield_now();
         }
-        let one = servers.needs();
+        let one = servers.resource_usage();
         assert_eq!(one.ended, [child.id()]);
         assert!(one.usage.cpu >= both.usage.cpu && one.usage.threads == 1);
         child.wait().unwrap();
-        assert_eq!(servers.needs().ended, [child.id()]);
+        assert_eq!(servers.resource_usage().ended, [child.id()]);
         assert!(Servers::find(&[child.id()]).is_err());
         other.kill().and_then(|()| other.wait()).unwrap();
     }

@@ -10,7 +10,7 @@ use crate::protocol::topic_name;
 
 /// Counts over all records.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct ImportStats {
     /// Messages, those before the entries included.
     pub(super) messages: u64,
     /// Bytes of their records.
@@ -18,44 +18,44 @@ pub(super) struct Account {
     /// Entries that carry no message.
     pub(super) skipped: u64,
     /// Numbers that are missing within queues.
-    pub(super) missing: u64,
+    pub(super) missing_offsets: u64,
     /// Numbers that went back: a topic was deleted and made anew.
-    pub(super) restarts: u64,
+    pub(super) offset_restarts: u64,
     /// Messages of the timer wheel that are due later than now.
-    pub(super) timers: u64,
+    pub(super) pending_timers: u64,
     /// When the first and the last of them were stored.
-    pub(super) times: Option<(Millis, Millis)>,
+    pub(super) store_time_range: Option<(Millis, Millis)>,
     /// By topic, by queue: the number that should come next.
     topics: HashMap<String, HashMap<i32, QueueOffset>>,
 }
 
-impl Account {
+impl ImportStats {
     /// One more record.
-    pub(super) fn note(&mut self, record: &RecordView<'_>, now: Millis) {
+    pub(super) fn add_record(&mut self, record: &RecordView<'_>, now: Millis) {
         self.messages += 1;
         self.bytes += record.bytes.len() as u64;
-        let first = self.times.map_or(record.store_timestamp, |(first, _)| first);
-        self.times = Some((first, record.store_timestamp));
+        let first = self.store_time_range.map_or(record.store_timestamp, |(first, _)| first);
+        self.store_time_range = Some((first, record.store_timestamp));
         if record.topic == topic_name::WHEEL_TIMER {
             let due = record.property(key::TIMER_OUT_MS).and_then(|due| due.parse().ok());
-            self.timers += u64::from(due.is_some_and(|due| Millis(due) > now));
+            self.pending_timers += u64::from(due.is_some_and(|due| Millis(due) > now));
         }
         let transaction = sys_flag::transaction(record.sys_flag);
         if !matches!(transaction, sys_flag::TRANSACTION_PREPARED | sys_flag::TRANSACTION_ROLLBACK) {
-            self.number(record.topic, record.queue_id.0, record.queue_offset);
+            self.track_offset(record.topic, record.queue_id.0, record.queue_offset);
         }
     }
 
-    fn number(&mut self, topic: &str, queue: i32, found: QueueOffset) {
+    fn track_offset(&mut self, topic: &str, queue: i32, offset: QueueOffset) {
         // Looked up before it is made: most topics are known, and a name on the heap for each record is not wanted.
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), HashMap::new());
         }
         let Some(queues) = self.topics.get_mut(topic) else { return };
-        let next = queues.entry(queue).or_insert(found);
-        self.missing += u64::try_from(found.0.saturating_sub(next.0)).unwrap_or(0);
-        self.restarts += u64::from(found < *next);
-        *next = QueueOffset(found.0.saturating_add(1));
+        let next = queues.entry(queue).or_insert(offset);
+        self.missing_offsets += u64::try_from(offset.0.saturating_sub(next.0)).unwrap_or(0);
+        self.offset_restarts += u64::from(offset < *next);
+        *next = QueueOffset(offset.0.saturating_add(1));
     }
 
     /// Topics and their queues.
@@ -75,41 +75,41 @@ mod tests {
     use crate::protocol::dledger_entry::testing::{Message, record};
     use crate::protocol::record::BodyCrc;
 
-    fn account(messages: &[Message<'_>]) -> Account {
-        let mut account = Account::default();
+    fn stats_of(messages: &[Message<'_>]) -> ImportStats {
+        let mut stats = ImportStats::default();
         for message in messages {
             let bytes = record(0, message);
-            account.note(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), Millis(1000));
+            stats.add_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), Millis(1000));
         }
-        account
+        stats
     }
 
-    fn numbered(offsets: &[i64]) -> (u64, u64) {
+    fn offset_anomalies(offsets: &[i64]) -> (u64, u64) {
         let messages: Vec<Message<'_>> =
             offsets.iter().map(|offset| Message { queue_offset: *offset, ..Message::default() }).collect();
-        let account = account(&messages);
-        assert_eq!((account.messages, account.queues()), (offsets.len() as u64, (1, 1)));
-        (account.missing, account.restarts)
+        let stats = stats_of(&messages);
+        assert_eq!((stats.messages, stats.queues()), (offsets.len() as u64, (1, 1)));
+        (stats.missing_offsets, stats.offset_restarts)
     }
 
     #[test]
-    fn numbers_are_counted_from_the_first_that_is_there() {
-        assert_eq!(numbered(&[7, 8, 9]), (0, 0));
-        assert_eq!(numbered(&[7, 10, 11, 13]), (3, 0));
-        assert_eq!(numbered(&[7, 8, 0, 1]), (0, 1));
+    fn offset_gaps_are_counted_from_the_first_present_offset() {
+        assert_eq!(offset_anomalies(&[7, 8, 9]), (0, 0));
+        assert_eq!(offset_anomalies(&[7, 10, 11, 13]), (3, 0));
+        assert_eq!(offset_anomalies(&[7, 8, 0, 1]), (0, 1));
     }
 
     #[test]
-    fn messages_without_a_number_and_timers_are_told_apart() {
+    fn prepared_messages_and_timers_are_counted_separately() {
         let prepared = Message { sys_flag: sys_flag::TRANSACTION_PREPARED, queue_offset: 0, ..Message::default() };
         let timer = |due| Message { topic: topic_name::WHEEL_TIMER, properties: due, ..Message::default() };
-        let account = account(&[
+        let stats = stats_of(&[
             Message::default(),
             prepared,
             timer("TIMER_OUT_MS\u{1}1001\u{2}"),
             timer("TIMER_OUT_MS\u{1}999\u{2}"),
         ]);
-        assert_eq!((account.messages, account.timers, account.queues()), (4, 1, (2, 2)));
-        assert_eq!(account.times, Some((Millis(2), Millis(2))));
+        assert_eq!((stats.messages, stats.pending_timers, stats.queues()), (4, 1, (2, 2)));
+        assert_eq!(stats.store_time_range, Some((Millis(2), Millis(2))));
     }
 }

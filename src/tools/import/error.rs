@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::config;
-use crate::protocol::dledger_entry::Damage;
+use crate::protocol::dledger_entry::EntryCorruption;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 
@@ -12,7 +12,7 @@ use crate::store::Error;
 pub enum ImportError {
     /// An option that cannot be meant.
     #[error("--from {given}: {reason}; write ROOT, or ROOT,data=FOLDER,commitlog=FOLDER")]
-    Place {
+    InvalidFrom {
         /// The option's value.
         given: String,
         /// What is wrong.
@@ -25,14 +25,14 @@ pub enum ImportError {
     #[error(
         "{} holds no log of DLedger: there are no files in a folder dledger-<dLegerSelfId>/data.{} If storePathDLedgerCommitLog is set, name that \
          folder: --from {},data=FOLDER",
-        root.display(), if *.ordinary { " Its commitlog folder is an ordinary one, which mqcontainer opens as it is, without an import." }
+        root.display(), if *.has_commit_log { " Its commitlog folder is an ordinary one, which mqcontainer opens as it is, without an import." }
             else { "" }, root.display()
     )]
     NoLog {
         /// The store.
         root: PathBuf,
         /// It has an ordinary commit log.
-        ordinary: bool,
+        has_commit_log: bool,
     },
     /// More than one member's folder.
     #[error("{} holds the logs of several members ({}); say which one is meant with --from {},data={}/dledger-.../data",
@@ -45,12 +45,12 @@ pub enum ImportError {
     },
     /// No entry.
     #[error("{} holds no entry, so there is nothing to import{}", root.display(),
-        damage.as_ref().map(|damage| format!("; what its log begins with is no entry: {damage}")).unwrap_or_default())]
+        corruption.as_ref().map(|damage| format!("; what its log begins with is no entry: {corruption}")).unwrap_or_default())]
     Empty {
         /// The store.
         root: PathBuf,
         /// What is there instead.
-        damage: Option<Damage>,
+        corruption: Option<EntryCorruption>,
     },
     /// The Java broker runs.
     #[error("{} is locked: its broker still runs; stop it (mqshutdown broker), then import", .0.display())]
@@ -78,7 +78,7 @@ pub enum ImportError {
     MountPoint(PathBuf),
     /// Not enough space.
     #[error("the import needs up to {needed} bytes, {} has {available} free", path.display())]
-    Space {
+    InsufficientSpace {
         /// Where.
         path: PathBuf,
         /// Bytes of the log.
@@ -88,34 +88,34 @@ pub enum ImportError {
     },
     /// An entry cannot be read and others follow.
     #[error(
-        "{} is damaged at position {at} (byte {within} of the file): {damage}. Entries follow at position {behind}, so it is no torn end, and \
+        "{} is damaged at position {at} (byte {file_offset} of the file): {corruption}. Entries follow at position {next_entry}, so it is no torn end, and \
          nothing was imported. Import another member's log, or take this file from one of the same group; --cut-damaged imports what stands \
          before the damage and loses what follows",
         path.display()
     )]
-    Damaged {
+    Corrupt {
         /// The data file.
         path: PathBuf,
         /// Where in the log.
         at: PhysicalOffset,
         /// Where in the file.
-        within: i64,
+        file_offset: i64,
         /// What is wrong.
-        damage: Damage,
+        corruption: EntryCorruption,
         /// The first later entry.
-        behind: PhysicalOffset,
+        next_entry: PhysicalOffset,
     },
     /// The log ends before what was committed.
     #[error(
         "{} ends with entry {last}, but {} knows that entries up to {committed} are committed: acknowledged messages are missing. Import \
          the log of the other members of the group together with it (--from once for each); --cut-damaged imports what is there",
-        log.display(), knows.display()
+        log.display(), reported_by.display()
     )]
-    Uncommitted {
+    CommittedEntriesMissing {
         /// The store whose log it is.
         log: PathBuf,
         /// The store that knows.
-        knows: PathBuf,
+        reported_by: PathBuf,
         /// Index of the last entry, -1 without any.
         last: i64,
         /// Index of the last committed entry.
@@ -123,7 +123,7 @@ pub enum ImportError {
     },
     /// The ordinary log before the entries does not lead up to them.
     #[error(
-        "the commit log before DLedger's ({}) ends at {end}, but DLedger's log begins at {begins}; name the right folder with \
+        "the commit log before DLedger's ({}) ends at {end}, but DLedger's log begins at {dledger_start}; name the right folder with \
          --from {},commitlog=FOLDER, or move its files away to import without its messages",
         path.display(), root.display()
     )]
@@ -135,7 +135,7 @@ pub enum ImportError {
         /// Its end.
         end: PhysicalOffset,
         /// Where the entries begin.
-        begins: PhysicalOffset,
+        dledger_start: PhysicalOffset,
     },
     /// The ordinary log before the entries is damaged.
     #[error(
@@ -143,7 +143,7 @@ pub enum ImportError {
          import without their messages",
         path.display()
     )]
-    OldDamaged {
+    CommitLogCorrupt {
         /// The file.
         path: PathBuf,
         /// Where in the log.
@@ -155,7 +155,7 @@ pub enum ImportError {
     #[error(
         "the message of position {at} cannot be an ordinary record: {reason}; this is a mistake of the importer, please report it"
     )]
-    Misplaced {
+    RelocationFailed {
         /// Where it was.
         at: PhysicalOffset,
         /// What is wrong.
@@ -174,7 +174,7 @@ pub enum ImportError {
     /// What was written reads otherwise.
     #[error("{} reads back as {found} messages up to position {end}, not as the {expected} up to {written} that were written; the disk or the \
              importer is at fault, nothing was imported", path.display())]
-    Verify {
+    VerificationFailed {
         /// The new log.
         path: PathBuf,
         /// Messages found.

@@ -40,7 +40,7 @@ mod target;
 mod tests;
 mod walk;
 
-pub use crate::protocol::dledger_entry::Damage;
+pub use crate::protocol::dledger_entry::EntryCorruption;
 pub use arguments::Arguments;
 pub use error::ImportError;
-pub use run::{Machine, run};
+pub use run::{ImportContext, run};

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::account::Account;
+use super::account::ImportStats;
 use super::choose::Candidate;
-use super::walk::End;
+use super::walk::ScanEnd;
 use crate::protocol::ids::PhysicalOffset;
 
 /// One line of the members' table.
@@ -17,7 +17,7 @@ pub(super) struct MemberLine<'a> {
 }
 
 /// The members, and which of them is imported.
-pub(super) fn members(lines: &[MemberLine<'_>], chosen: usize) -> String {
+pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
     let width = lines.iter().map(|line| line.root.display().to_string().len()).max().unwrap_or(0).max(5);
     let mut text = format!("{:width$}  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n", "STORE");
     for line in lines {
@@ -36,24 +36,24 @@ pub(super) fn members(lines: &[MemberLine<'_>], chosen: usize) -> String {
         );
     }
     let imported = lines.get(chosen).map(|line| line.root.display().to_string()).unwrap_or_default();
-    let why = match lines {
+    let explanation = match lines {
         [_] => "it is the only one given. Acknowledged messages are surely in it only if no other member has a later term, or a higher \
                 index of the same term: compare, or name all members with --from"
             .to_owned(),
         _ => format!("{}. By term and index an election goes too", reason(lines, chosen)),
     };
-    let _ = writeln!(text, "importing {imported}: {why}");
+    let _ = writeln!(text, "importing {imported}: {explanation}");
     text
 }
 
 fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     let candidate = |line: &MemberLine<'_>| line.candidate;
-    let Some(own) = lines.get(chosen).map(candidate) else { return "" };
+    let Some(chosen_candidate) = lines.get(chosen).map(candidate) else { return "" };
     let others = || lines.iter().enumerate().filter(|(number, _)| *number != chosen).map(|(_, line)| line.candidate);
-    let term = own.last.map(|last| last.term);
-    let equals = || others().filter(|other| other.last == own.last);
+    let term = chosen_candidate.last.map(|last| last.term);
+    let equals = || others().filter(|other| other.last == chosen_candidate.last);
     if equals().next().is_some() {
-        match equals().all(|other| (other.votes, other.led) < (own.votes, own.led)) {
+        match equals().all(|other| (other.votes, other.self_vote_term) < (chosen_candidate.votes, chosen_candidate.self_vote_term)) {
             true => "no other log is newer, and it led the group last, so its topics and offsets are the newest",
             false => "no other log is newer, and it was named first",
         }
@@ -65,38 +65,38 @@ fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
 }
 
 /// What the summary is made of.
-pub(super) struct Outcome<'a> {
+pub(super) struct ImportSummary<'a> {
     pub(super) from: &'a Path,
     pub(super) to: &'a Path,
-    pub(super) end: &'a End,
+    pub(super) end: &'a ScanEnd,
     pub(super) committed: i64,
     /// It was not the last leader.
-    pub(super) followed: bool,
-    pub(super) account: &'a Account,
+    pub(super) was_follower: bool,
+    pub(super) stats: &'a ImportStats,
     /// Begin and end of the new log.
     pub(super) log: (PhysicalOffset, PhysicalOffset),
     pub(super) open_transactions: usize,
-    pub(super) without_half: u64,
+    pub(super) missing_half_messages: u64,
     /// Topics of messages that topics.json does not have.
     pub(super) unknown_topics: &'a [String],
     /// Config files taken over.
     pub(super) config_files: usize,
     /// Entries behind damage that were given up on request.
-    pub(super) cut: bool,
+    pub(super) truncated: bool,
     /// The `[[broker]]` table.
-    pub(super) lines: &'a str,
+    pub(super) broker_toml: &'a str,
     /// The table names the broker's .conf.
     pub(super) has_conf: bool,
 }
 
 /// The table at the end, and what to do next.
-pub(super) fn summary(outcome: &Outcome<'_>) -> String {
-    let account = outcome.account;
-    let (topics, queues) = account.queues();
+pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
+    let stats = outcome.stats;
+    let (topics, queues) = stats.queues();
     let mut text = format!("imported       {}\ninto           {}\n", outcome.from.display(), outcome.to.display());
-    let _ = writeln!(text, "messages       {} of {topics} topics in {queues} queues", account.messages);
+    let _ = writeln!(text, "messages       {} of {topics} topics in {queues} queues", stats.messages);
     let _ =
-        writeln!(text, "bytes          {}, the log goes from {} to {}", account.bytes, outcome.log.0, outcome.log.1);
+        writeln!(text, "bytes          {}, the log goes from {} to {}", stats.bytes, outcome.log.0, outcome.log.1);
     if let Some(last) = outcome.end.last {
         let committed = if outcome.committed < 0 { "nothing" } else { &outcome.committed.to_string() };
         let _ = writeln!(text, "last entry     {} of term {}, known as committed: {committed}", last.index, last.term);
@@ -111,32 +111,32 @@ pub(super) fn summary(outcome: &Outcome<'_>) -> String {
     } else {
         ", with the brokerName, brokerClusterName and ports it had:\n\n"
     });
-    text.push_str(outcome.lines);
+    text.push_str(outcome.broker_toml);
     text.push_str("\nAs members of a DLedger group instead: docs/migration/from-dledger.md\n");
     text
 }
 
-fn notes(outcome: &Outcome<'_>) -> Vec<String> {
-    let (account, end) = (outcome.account, outcome.end);
+fn notes(outcome: &ImportSummary<'_>) -> Vec<String> {
+    let (stats, end) = (outcome.stats, outcome.end);
     let mut notes = Vec::new();
-    if outcome.followed {
+    if outcome.was_follower {
         notes.push(
             "this member did not lead the group last: its topics, groups and offsets are as old as its last copy of the leader's (10 s \
              if that worked); name the leader's directory too if you have it"
                 .to_owned(),
         );
     }
-    let beyond = end.last.map_or(0, |last| last.index.saturating_sub(outcome.committed));
-    if beyond > 0 && outcome.committed >= 0 {
+    let uncommitted = end.last.map_or(0, |last| last.index.saturating_sub(outcome.committed));
+    if uncommitted > 0 && outcome.committed >= 0 {
         notes.push(format!(
-            "{beyond} entries are newer than what this member knew to be committed; they are imported, since they may have been \
+            "{uncommitted} entries are newer than what this member knew to be committed; they are imported, since they may have been \
              acknowledged. A producer whose send failed may find its message"
         ));
     }
-    let reason = end.damage.as_ref().map(|damage| format!(": {damage}")).unwrap_or_default();
-    if outcome.cut {
+    let reason = end.corruption.as_ref().map(|corruption| format!(": {corruption}")).unwrap_or_default();
+    if outcome.truncated {
         notes.push(format!("everything from position {} on is left out, by --cut-damaged{reason}", end.at));
-    } else if end.damage.is_some() {
+    } else if end.corruption.is_some() {
         notes.push(format!("what stands at position {} is no whole entry and is left out{reason}", end.at));
     }
     let mut note = |count: u64, text: &str| {
@@ -144,19 +144,19 @@ fn notes(outcome: &Outcome<'_>) -> Vec<String> {
             notes.push(format!("{count} {text}"));
         }
     };
-    note(account.skipped, "entries of DLedger's own carry no message and are left out");
-    note(account.missing, "numbers are missing within queues; consumers pass over them");
+    note(stats.skipped, "entries of DLedger's own carry no message and are left out");
+    note(stats.missing_offsets, "numbers are missing within queues; consumers pass over them");
     note(
-        account.restarts,
+        stats.offset_restarts,
         "times a queue's numbers began anew: its topic was deleted and made again, what was before is not shown",
     );
-    note(account.timers, "messages of exact timers are not due yet; they are delivered at their time");
+    note(stats.pending_timers, "messages of exact timers are not due yet; they are delivered at their time");
     note(
         outcome.open_transactions as u64,
         "half messages of transactions have not been committed (or were rolled back); the leader will ask the producers of those that are open",
     );
     note(
-        outcome.without_half,
+        outcome.missing_half_messages,
         "committed transactions do not know any more where their half message was; nothing needs that",
     );
     if !outcome.unknown_topics.is_empty() {
@@ -171,11 +171,11 @@ fn notes(outcome: &Outcome<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::dledger_entry::{Damage, Mark};
+    use crate::protocol::dledger_entry::{EntryCorruption, EntryId};
 
     fn line(root: &'static str, last: Option<(i64, i64)>, crashed: bool) -> MemberLine<'static> {
-        let last = last.map(|(term, index)| Mark { term, index });
-        let candidate = Candidate { last, votes: 0, led: None, committed: last.map_or(-1, |last| last.index - 2) };
+        let last = last.map(|(term, index)| EntryId { term, index });
+        let candidate = Candidate { last, votes: 0, self_vote_term: None, committed: last.map_or(-1, |last| last.index - 2) };
         MemberLine { root: Path::new(root), candidate, term: last.map(|last| last.term + 1), crashed }
     }
 
@@ -186,8 +186,8 @@ mod tests {
                         /n0            2          12         10             3  a stop\n\
                         /n1            -           -         -1             -  a crash or kill\n\
                         importing /n0: its last term is the latest. By term and index an election goes too\n";
-        assert_eq!(members(&lines, 0), expected);
-        assert!(members(&lines[..1], 0).contains("it is the only one given"));
+        assert_eq!(members_table(&lines, 0), expected);
+        assert!(members_table(&lines[..1], 0).contains("it is the only one given"));
         let reason = |others: &[(i64, i64)]| {
             let others = others.iter().map(|other| line("/n1", Some(*other), false));
             let lines: Vec<MemberLine<'_>> = others.chain([line("/n0", Some((2, 12)), false)]).collect();
@@ -198,25 +198,25 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_says_what_was_met_and_what_comes_next() {
-        let mut account = Account::default();
-        (account.messages, account.bytes, account.skipped) = (3, 400, 1);
-        let last = Some(Mark { term: 2, index: 12 });
-        let end = End { at: PhysicalOffset(700), last, damage: Some(Damage::Magic(7)) };
-        let outcome = Outcome {
+    fn the_summary_lists_findings_and_next_steps() {
+        let mut stats = ImportStats::default();
+        (stats.messages, stats.bytes, stats.skipped) = (3, 400, 1);
+        let last = Some(EntryId { term: 2, index: 12 });
+        let end = ScanEnd { at: PhysicalOffset(700), last, corruption: Some(EntryCorruption::Magic(7)) };
+        let outcome = ImportSummary {
             from: Path::new("/n0"),
             to: Path::new("/new"),
             end: &end,
             committed: 10,
-            followed: true,
-            account: &account,
+            was_follower: true,
+            stats: &stats,
             log: (PhysicalOffset(0), PhysicalOffset(400)),
             open_transactions: 0,
-            without_half: 0,
+            missing_half_messages: 0,
             unknown_topics: &["gone".to_owned()],
             config_files: 4,
-            cut: false,
-            lines: "[[broker]]\n",
+            truncated: false,
+            broker_toml: "[[broker]]\n",
             has_conf: true,
         };
         let expected = "imported       /n0\n\

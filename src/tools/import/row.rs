@@ -11,24 +11,24 @@ use crate::store::Error;
 use crate::store::layout;
 
 /// Files are read in pieces of this many bytes.
-const PIECE_BYTES: usize = 4 << 20;
+const READ_CHUNK_BYTES: usize = 4 << 20;
 
 /// The files of one log, oldest first.
-pub(super) struct Row {
+pub(super) struct LogFiles {
     disk: Arc<dyn Disk>,
     files: Vec<(i64, PathBuf)>,
     file_bytes: i64,
 }
 
-impl Row {
+impl LogFiles {
     /// The files with the names of a log in some folders (`storePathDLedgerCommitLog` may name several). An empty newest one, which a crash
     /// leaves between making and sizing it, does not count.
-    pub(super) fn load(disk: &Arc<dyn Disk>, folders: &[PathBuf]) -> Result<Row, Error> {
+    pub(super) fn load(disk: &Arc<dyn Disk>, dirs: &[PathBuf]) -> Result<LogFiles, Error> {
         let mut found = Vec::new();
-        for folder in folders {
-            for entry in disk.list(folder).map_err(Error::io("list", folder))? {
+        for dir in dirs {
+            for entry in disk.list(dir).map_err(Error::io("list", dir))? {
                 if let Some(base) = layout::parse_offset_name(&entry.name).filter(|_| !entry.is_dir) {
-                    found.push((base, folder.join(&entry.name), entry.len));
+                    found.push((base, dir.join(&entry.name), entry.len));
                 }
             }
         }
@@ -49,7 +49,7 @@ impl Row {
             }
         }
         let files = found.into_iter().map(|(base, path, _)| (base, path)).collect();
-        Ok(Row { disk: Arc::clone(disk), files, file_bytes })
+        Ok(LogFiles { disk: Arc::clone(disk), files, file_bytes })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -67,42 +67,42 @@ impl Row {
     }
 
     /// Start of the oldest file.
-    pub(super) fn first(&self) -> PhysicalOffset {
+    pub(super) fn start(&self) -> PhysicalOffset {
         PhysicalOffset(self.files.first().map_or(0, |(base, _)| *base))
     }
 
     /// End of the newest file.
     pub(super) fn end(&self) -> PhysicalOffset {
-        self.first() + self.file_bytes * i64::try_from(self.files.len()).unwrap_or(0)
+        self.start() + self.file_bytes * i64::try_from(self.files.len()).unwrap_or(0)
     }
 
     /// Starts of the files.
-    pub(super) fn bases(&self) -> impl DoubleEndedIterator<Item = PhysicalOffset> {
+    pub(super) fn file_starts(&self) -> impl DoubleEndedIterator<Item = PhysicalOffset> {
         self.files.iter().map(|(base, _)| PhysicalOffset(*base))
     }
 
     /// The file that holds a position.
     pub(super) fn path_of(&self, position: PhysicalOffset) -> PathBuf {
-        self.number_of(position)
-            .and_then(|number| self.files.get(number))
+        self.file_index(position)
+            .and_then(|index| self.files.get(index))
             .map(|(_, path)| path.clone())
             .unwrap_or_default()
     }
 
-    fn number_of(&self, position: PhysicalOffset) -> Option<usize> {
-        let within = position - self.first();
-        usize::try_from(within.checked_div(self.file_bytes)?).ok()
+    fn file_index(&self, position: PhysicalOffset) -> Option<usize> {
+        let file_offset = position - self.start();
+        usize::try_from(file_offset.checked_div(self.file_bytes)?).ok()
     }
 
     /// A reader that stands at a position.
     pub(super) fn reader(&self, position: PhysicalOffset) -> Reader<'_> {
-        Reader { row: self, file: None, position, bytes: Bytes::new() }
+        Reader { files: self, file: None, position, bytes: Bytes::new() }
     }
 }
 
 /// Reads a row from one position to later ones.
 pub(super) struct Reader<'a> {
-    row: &'a Row,
+    files: &'a LogFiles,
     file: Option<(PhysicalOffset, Arc<dyn File>)>,
     position: PhysicalOffset,
     bytes: Bytes,
@@ -115,11 +115,11 @@ impl Reader<'_> {
 
     /// Whether it stands behind the newest file.
     pub(super) fn is_at_end(&self) -> bool {
-        self.position >= self.row.end()
+        self.position >= self.files.end()
     }
 
     /// Bytes from the position to the end of its file.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         usize::try_from(self.file_end() - self.position).unwrap_or(0)
     }
 
@@ -129,20 +129,20 @@ impl Reader<'_> {
     }
 
     /// Reads at least so many bytes; false when the file has fewer.
-    pub(super) fn more(&mut self, needed: usize) -> Result<bool, Error> {
-        let room = self.room();
-        if needed > room {
+    pub(super) fn fill(&mut self, needed: usize) -> Result<bool, Error> {
+        let remaining = self.remaining();
+        if needed > remaining {
             return Ok(false);
         }
-        let base = PhysicalOffset(self.position.0 - (self.position - self.row.first()).rem_euclid(self.row.file_bytes));
-        let path = self.row.path_of(base);
+        let base = PhysicalOffset(self.position.0 - (self.position - self.files.start()).rem_euclid(self.files.file_bytes));
+        let path = self.files.path_of(base);
         let file = match &self.file {
             Some((at, file)) if *at == base => Arc::clone(file),
-            _ => self.row.disk.open_to_read(&path).map_err(Error::io("open", &path))?,
+            _ => self.files.disk.open_to_read(&path).map_err(Error::io("open", &path))?,
         };
-        let mut bytes = vec![0; needed.max(PIECE_BYTES).min(room)];
-        let within = (self.position - base).unsigned_abs();
-        file.read_exact_at(within, &mut bytes).map_err(Error::io("read", &path))?;
+        let mut bytes = vec![0; needed.max(READ_CHUNK_BYTES).min(remaining)];
+        let file_offset = (self.position - base).unsigned_abs();
+        file.read_exact_at(file_offset, &mut bytes).map_err(Error::io("read", &path))?;
         self.file = Some((base, file));
         self.bytes = bytes.into();
         Ok(true)
@@ -161,7 +161,7 @@ impl Reader<'_> {
     }
 
     fn file_end(&self) -> PhysicalOffset {
-        let within = (self.position - self.row.first()).checked_rem_euclid(self.row.file_bytes).unwrap_or(0);
-        self.position + (self.row.file_bytes - within)
+        let file_offset = (self.position - self.files.start()).checked_rem_euclid(self.files.file_bytes).unwrap_or(0);
+        self.position + (self.files.file_bytes - file_offset)
     }
 }

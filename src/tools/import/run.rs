@@ -3,74 +3,74 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::account::Account;
+use super::account::ImportStats;
 use super::arguments::Arguments;
 use super::choose;
 use super::error::ImportError;
-use super::place::Placer;
-use super::report::{self, MemberLine, Outcome};
-use super::settings::{self, Given, Settings};
-use super::source::{Place, Source};
-use super::target::{Output, Target};
-use super::walk::{self, End};
-use crate::config::Outside;
+use super::place::Relocator;
+use super::report::{self, MemberLine, ImportSummary};
+use super::settings::{self, SettingsInput, Settings};
+use super::source::{SourceLocation, Source};
+use super::target::{CommitLogWriter, Target};
+use super::walk::{self, ScanEnd};
+use crate::config::HostEnv;
 use crate::env::Disk;
-use crate::protocol::dledger_entry::{Damage, Entry, HEAD_BYTES, Kind};
+use crate::protocol::dledger_entry::{EntryCorruption, Entry, HEADER_BYTES, EntryKind};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
-use crate::store::record::{self, Found};
+use crate::store::record::{self, RecordParseResult};
 
 /// Progress is told after so many bytes of the source.
-const TELL_BYTES: i64 = 256 << 20;
+const PROGRESS_INTERVAL_BYTES: i64 = 256 << 20;
 
 /// What an import needs of the machine.
-pub struct Machine<'a> {
+pub struct ImportContext<'a> {
     /// Files of source and target.
     pub disk: Arc<dyn Disk>,
     /// What the configuration looks at.
-    pub outside: &'a Outside,
+    pub outside: &'a HostEnv,
     /// The time; it decides only what is told about timers, and names the index file.
     pub now: Millis,
     /// Takes lines for the operator, while it runs.
-    pub tell: &'a mut dyn FnMut(&str),
+    pub log: &'a mut dyn FnMut(&str),
 }
 
 /// Imports, and returns the summary.
 ///
 /// # Errors
 /// [`ImportError`]; the source is as it was, the target is not there.
-pub fn run(arguments: &Arguments, machine: &mut Machine<'_>) -> Result<String, ImportError> {
-    let current = machine.outside.current_dir.clone();
-    let places = arguments.from.iter().map(|given| Place::parse(given, &current));
-    let places = places.collect::<Result<Vec<Place>, ImportError>>()?;
-    for (number, place) in places.iter().enumerate() {
-        if places[..number].iter().any(|before| before.root == place.root) {
-            let given = place.root.display().to_string();
-            return Err(ImportError::Place { given, reason: "this root is named twice" });
+pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
+    let current_dir = context.outside.current_dir.clone();
+    let locations = arguments.from.iter().map(|given| SourceLocation::parse(given, &current_dir));
+    let locations = locations.collect::<Result<Vec<SourceLocation>, ImportError>>()?;
+    for (index, location) in locations.iter().enumerate() {
+        if locations[..index].iter().any(|before| before.root == location.root) {
+            let given = location.root.display().to_string();
+            return Err(ImportError::InvalidFrom { given, reason: "this root is named twice" });
         }
     }
-    let to = current.join(&arguments.to);
-    let roots: Vec<&Path> = places.iter().map(|place| place.root.as_path()).collect();
-    let target = Target::new(&machine.disk, &to, &roots)?;
-    let sources = places.iter().map(|place| Source::open(&machine.disk, place));
+    let to = current_dir.join(&arguments.to);
+    let roots: Vec<&Path> = locations.iter().map(|location| location.root.as_path()).collect();
+    let target = Target::new(&context.disk, &to, &roots)?;
+    let sources = locations.iter().map(|location| Source::open(&context.disk, location));
     let sources = sources.collect::<Result<Vec<Source>, ImportError>>()?;
-    let source = chosen(&sources, machine)?;
+    let source = choose_source(&sources, context)?;
     let import = Import { arguments, to: &to, sources: &sources, source, target: &target };
-    let imported = import.run(machine);
+    let imported = import.run(context);
     if imported.is_err() {
-        target.give_up();
+        target.abort();
     }
     imported
 }
 
 /// The member to import.
-fn chosen<'a>(sources: &'a [Source], machine: &mut Machine<'_>) -> Result<&'a Source, ImportError> {
-    let standings: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
-    let number = choose::newest(&standings);
+fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> Result<&'a Source, ImportError> {
+    let candidates: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
+    let index = choose::newest(&candidates);
     let lines: Vec<MemberLine<'_>> = sources
         .iter()
-        .zip(&standings)
+        .zip(&candidates)
         .map(|(source, candidate)| MemberLine {
             root: &source.root,
             candidate: *candidate,
@@ -78,10 +78,10 @@ fn chosen<'a>(sources: &'a [Source], machine: &mut Machine<'_>) -> Result<&'a So
             crashed: source.crashed,
         })
         .collect();
-    (machine.tell)(&report::members(&lines, number));
-    let source = &sources[number];
+    (context.log)(&report::members_table(&lines, index));
+    let source = &sources[index];
     if source.end.last.is_none() {
-        return Err(ImportError::Empty { root: source.root.clone(), damage: source.end.damage.clone() });
+        return Err(ImportError::Empty { root: source.root.clone(), corruption: source.end.corruption.clone() });
     }
     Ok(source)
 }
@@ -96,77 +96,77 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    fn run(&self, machine: &mut Machine<'_>) -> Result<String, ImportError> {
+    fn run(&self, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
         let source = self.source;
         self.check_end(&source.end)?;
         self.check_committed()?;
-        self.check_before()?;
-        let topics = topics(machine.disk.as_ref(), &source.root.join("config"))?;
-        let settings = self.settings(machine)?;
-        let files = source.entries.len() + source.before.len();
+        self.check_preceding_log()?;
+        let topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
+        let settings = self.settings(context)?;
+        let files = source.entries.len() + source.preceding_log.len();
         let bytes = source.entries.file_bytes().unsigned_abs();
-        self.target.begin(bytes.saturating_mul(files as u64 - 1))?;
-        let config_files = self.copy_config(machine.disk.as_ref())?;
-        let mut copy = Copy::new(source, machine, &self.target.commit_log());
-        copy.before(source)?;
-        let end = copy.entries(source)?;
+        self.target.create_dirs(bytes.saturating_mul(files as u64 - 1))?;
+        let config_files = self.copy_config(context.disk.as_ref())?;
+        let mut copier = Copier::new(source, context, &self.target.commit_log());
+        copier.copy_commit_log(source)?;
+        let end = copier.copy_entries(source)?;
         if end != source.end {
             self.check_end(&end)?;
         }
-        let Copy { placer, account, output, .. } = copy;
+        let Copier { relocator, stats, output, .. } = copier;
         output.finish()?;
-        self.build(settings.broker, (&placer, &account), machine)?;
+        self.build_and_verify(settings.broker, (&relocator, &stats), context)?;
         self.target.finish()?;
-        let outcome = Outcome {
+        let outcome = ImportSummary {
             from: &source.root,
             to: self.to,
             end: &end,
             committed: source.committed,
-            followed: !source.led(),
-            account: &account,
-            log: (first(source), placer.end()),
-            open_transactions: placer.open_transactions(),
-            without_half: placer.without_half(),
-            unknown_topics: &unknown(&account, &topics),
+            was_follower: !source.voted_for_itself(),
+            stats: &stats,
+            log: (log_start(source), relocator.end()),
+            open_transactions: relocator.open_transactions(),
+            missing_half_messages: relocator.missing_half_messages(),
+            unknown_topics: &unknown_topics(&stats, &topics),
             config_files,
-            cut: self.is_cut(&end)?,
-            lines: &settings.lines,
+            truncated: self.is_truncated(&end)?,
+            broker_toml: &settings.lines,
             has_conf: self.arguments.conf.is_some(),
         };
         Ok(report::summary(&outcome))
     }
 
-    fn settings(&self, machine: &mut Machine<'_>) -> Result<Settings, ImportError> {
-        let conf = self.arguments.conf.as_ref().map(|conf| machine.outside.current_dir.join(conf));
-        let given = Given { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
-        let settings = settings::settings(&given, self.source, machine.disk.as_ref(), machine.outside)?;
+    fn settings(&self, context: &mut ImportContext<'_>) -> Result<Settings, ImportError> {
+        let conf = self.arguments.conf.as_ref().map(|conf| context.outside.current_dir.join(conf));
+        let given = SettingsInput { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
+        let settings = settings::settings(&given, self.source, context.disk.as_ref(), context.outside)?;
         for warning in &settings.warnings.0 {
-            (machine.tell)(&format!("warning: {warning}"));
+            (context.log)(&format!("warning: {warning}"));
         }
         Ok(settings)
     }
 
     /// Whether entries that follow the end are given up.
-    fn is_cut(&self, end: &End) -> Result<bool, ImportError> {
+    fn is_truncated(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.stopped_at(end)
-            && walk::entry_behind(&self.source.entries, end)?.is_some())
+            && walk::find_entry_after(&self.source.entries, end)?.is_some())
     }
 
     /// An end with entries behind it is none.
-    fn check_end(&self, end: &End) -> Result<(), ImportError> {
+    fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
         if self.arguments.cut_damaged || self.source.stopped_at(end) {
             return Ok(());
         }
         let entries = &self.source.entries;
-        match walk::entry_behind(entries, end)? {
+        match walk::find_entry_after(entries, end)? {
             None => Ok(()),
-            Some(behind) => Err(ImportError::Damaged {
+            Some(next_entry) => Err(ImportError::Corrupt {
                 path: entries.path_of(end.at),
                 at: end.at,
-                within: (end.at - entries.first()).rem_euclid(entries.file_bytes()),
-                damage: end.damage.clone().unwrap_or(Damage::Hole),
-                behind,
+                file_offset: (end.at - entries.start()).rem_euclid(entries.file_bytes()),
+                corruption: end.corruption.clone().unwrap_or(EntryCorruption::Hole),
+                next_entry,
             }),
         }
     }
@@ -175,28 +175,28 @@ impl Import<'_> {
     fn check_committed(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed).collect();
-        match choose::beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
+        match choose::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
             None => Ok(()),
-            Some(number) => Err(ImportError::Uncommitted {
+            Some(index) => Err(ImportError::CommittedEntriesMissing {
                 log: self.source.root.clone(),
-                knows: self.sources[number].root.clone(),
+                reported_by: self.sources[index].root.clone(),
                 last,
-                committed: committed[number],
+                committed: committed[index],
             }),
         }
     }
 
     /// The ordinary log, if there is one, leads up to the entries.
-    fn check_before(&self) -> Result<(), ImportError> {
-        let (before, entries) = (&self.source.before, &self.source.entries);
-        if before.is_empty() || before.end() == entries.first() && before.file_bytes() == entries.file_bytes() {
+    fn check_preceding_log(&self) -> Result<(), ImportError> {
+        let (before, entries) = (&self.source.preceding_log, &self.source.entries);
+        if before.is_empty() || before.end() == entries.start() && before.file_bytes() == entries.file_bytes() {
             return Ok(());
         }
         Err(ImportError::Gap {
             path: self.source.commit_log.clone(),
             root: self.source.root.clone(),
             end: before.end(),
-            begins: entries.first(),
+            dledger_start: entries.start(),
         })
     }
 
@@ -215,33 +215,33 @@ impl Import<'_> {
     }
 
     /// Builds queues and index and compares what is found with what was written.
-    fn build(
+    fn build_and_verify(
         &self,
         broker: crate::config::Broker,
-        (placer, account): (&Placer, &Account),
-        machine: &mut Machine<'_>,
+        (relocator, stats): (&Relocator, &ImportStats),
+        context: &mut ImportContext<'_>,
     ) -> Result<(), ImportError> {
-        (machine.tell)(&format!("{} messages written, building consume queues and index", account.messages));
+        (context.log)(&format!("{} messages written, building consume queues and index", stats.messages));
         let mut store = broker.store;
         store.root = self.target.root().to_owned();
         store.commit_log = self.target.commit_log();
         let path = store.commit_log.clone();
         let options = Options::new(store, broker.delay_levels);
-        let (found, end) = self.target.build(options, machine.now, machine.tell)?;
-        if (found, end) != (account.messages, placer.end()) {
-            return Err(ImportError::Verify { path, found, expected: account.messages, end, written: placer.end() });
+        let (found, end) = self.target.build(options, context.now, context.log)?;
+        if (found, end) != (stats.messages, relocator.end()) {
+            return Err(ImportError::VerificationFailed { path, found, expected: stats.messages, end, written: relocator.end() });
         }
         Ok(())
     }
 }
 
 /// Where the log of a source begins.
-fn first(source: &Source) -> PhysicalOffset {
-    if source.before.is_empty() { source.entries.first() } else { source.before.first() }
+fn log_start(source: &Source) -> PhysicalOffset {
+    if source.preceding_log.is_empty() { source.entries.start() } else { source.preceding_log.start() }
 }
 
 /// The names in topics.json; none when they cannot be read, which its broker will say.
-fn topics(disk: &dyn Disk, config: &Path) -> Result<Vec<String>, ImportError> {
+fn read_topic_names(disk: &dyn Disk, config: &Path) -> Result<Vec<String>, ImportError> {
     let paths = ["topics.json", "topics.json.bak"].map(|name| config.join(name));
     let Some(path) = paths.iter().find(|path| disk.exists(path)) else {
         return Err(ImportError::NoTopics(config.to_owned()));
@@ -252,107 +252,107 @@ fn topics(disk: &dyn Disk, config: &Path) -> Result<Vec<String>, ImportError> {
     Ok(names.map(|names| names.keys().cloned().collect()).unwrap_or_default())
 }
 
-fn unknown(account: &Account, known: &[String]) -> Vec<String> {
-    let mut unknown: Vec<String> = Vec::new();
+fn unknown_topics(stats: &ImportStats, known: &[String]) -> Vec<String> {
+    let mut unknown_topics: Vec<String> = Vec::new();
     if !known.is_empty() {
         let is_unknown = |topic: &&str| !known.iter().any(|known| known == topic);
-        unknown.extend(account.topics().filter(is_unknown).map(str::to_owned));
-        unknown.sort();
+        unknown_topics.extend(stats.topics().filter(is_unknown).map(str::to_owned));
+        unknown_topics.sort();
     }
-    unknown
+    unknown_topics
 }
 
 /// Records on their way.
-struct Copy<'a> {
-    placer: Placer,
-    account: Account,
-    output: Output,
+struct Copier<'a> {
+    relocator: Relocator,
+    stats: ImportStats,
+    output: CommitLogWriter,
     now: Millis,
-    tell: &'a mut dyn FnMut(&str),
+    log: &'a mut dyn FnMut(&str),
     /// The source's begin and end.
     span: (PhysicalOffset, PhysicalOffset),
-    told: PhysicalOffset,
+    last_reported: PhysicalOffset,
 }
 
-impl<'a> Copy<'a> {
-    fn new<'m: 'a>(source: &Source, machine: &'a mut Machine<'m>, folder: &Path) -> Copy<'a> {
-        let (start, segment) = (first(source), source.entries.file_bytes());
-        Copy {
-            placer: Placer::new(start, segment),
-            account: Account::default(),
-            output: Output::new(&machine.disk, folder, start, segment),
-            now: machine.now,
-            tell: &mut *machine.tell,
+impl<'a> Copier<'a> {
+    fn new<'m: 'a>(source: &Source, context: &'a mut ImportContext<'m>, dir: &Path) -> Copier<'a> {
+        let (start, segment) = (log_start(source), source.entries.file_bytes());
+        Copier {
+            relocator: Relocator::new(start, segment),
+            stats: ImportStats::default(),
+            output: CommitLogWriter::new(&context.disk, dir, start, segment),
+            now: context.now,
+            log: &mut *context.log,
             span: (start, source.end.at),
-            told: start,
+            last_reported: start,
         }
     }
 
     /// The ordinary log before the entries goes as it is.
-    fn before(&mut self, source: &Source) -> Result<(), ImportError> {
-        let row = &source.before;
-        let mut reader = row.reader(row.first());
+    fn copy_commit_log(&mut self, source: &Source) -> Result<(), ImportError> {
+        let files = &source.preceding_log;
+        let mut reader = files.reader(files.start());
         while !reader.is_at_end() {
             let (bytes, at) = (reader.bytes(), reader.position());
-            let damaged = |reason: String| ImportError::OldDamaged { path: row.path_of(at), at, reason };
-            match record::find(&bytes, at, BodyCrc::Check) {
-                Found::Record(record) => {
-                    self.account.note(&record, self.now);
+            let corrupt = |reason: String| ImportError::CommitLogCorrupt { path: files.path_of(at), at, reason };
+            match record::parse_at(&bytes, at, BodyCrc::Check) {
+                RecordParseResult::Record(record) => {
+                    self.stats.add_record(&record, self.now);
                     self.output.buffer()?.extend_from_slice(record.bytes);
                     reader.skip(record.bytes.len());
-                    self.tell(at);
+                    self.log(at);
                 }
-                Found::Blank => {
+                RecordParseResult::Blank => {
                     self.output.end_file()?;
                     reader.next_file();
                 }
-                Found::Incomplete { needed } => {
-                    if !reader.more(needed)? {
-                        return Err(damaged("the file ends within a record".to_owned()));
+                RecordParseResult::Incomplete { needed } => {
+                    if !reader.fill(needed)? {
+                        return Err(corrupt("the file ends within a record".to_owned()));
                     }
                 }
-                Found::Invalid(reason) => return Err(damaged(reason.to_string())),
+                RecordParseResult::Invalid(reason) => return Err(corrupt(reason.to_string())),
             }
         }
-        if !row.is_empty() {
-            self.placer.keep_up_to(row.end());
+        if !files.is_empty() {
+            self.relocator.keep_up_to(files.end());
         }
         Ok(())
     }
 
     /// The messages of the entries go to their new places.
-    fn entries(&mut self, source: &Source) -> Result<End, ImportError> {
-        let row = &source.entries;
-        walk::walk(row, row.first(), &mut |entry, at| self.entry(entry, at))
+    fn copy_entries(&mut self, source: &Source) -> Result<ScanEnd, ImportError> {
+        let files = &source.entries;
+        walk::scan_entries(files, files.start(), &mut |entry, at| self.copy_entry(entry, at))
     }
 
-    fn entry(&mut self, entry: &Entry<'_>, at: PhysicalOffset) -> Result<(), ImportError> {
-        self.tell(at);
-        if entry.kind == Kind::Other {
-            self.account.skipped += 1;
+    fn copy_entry(&mut self, entry: &Entry<'_>, at: PhysicalOffset) -> Result<(), ImportError> {
+        self.log(at);
+        if entry.kind == EntryKind::Internal {
+            self.stats.skipped += 1;
             return Ok(());
         }
-        let at = at + HEAD_BYTES as i64;
-        let misplaced = |reason: String| ImportError::Misplaced { at, reason };
+        let at = at + HEADER_BYTES as i64;
+        let misplaced = |reason: String| ImportError::RelocationFailed { at, reason };
         let record = RecordView::parse(entry.body, BodyCrc::Trust).map_err(|error| misplaced(error.to_string()))?;
-        self.account.note(&record, self.now);
+        self.stats.add_record(&record, self.now);
         let mut moved = bytes::BytesMut::new();
-        let placed = self.placer.place(&record, &mut moved);
-        if placed.blank.is_some() {
+        let relocation = self.relocator.relocate(&record, &mut moved);
+        if relocation.blank.is_some() {
             self.output.end_file()?;
         }
-        match record::find(&moved, placed.at, BodyCrc::Check) {
-            Found::Record(_) => self.output.buffer()?.extend_from_slice(&moved),
+        match record::parse_at(&moved, relocation.at, BodyCrc::Check) {
+            RecordParseResult::Record(_) => self.output.buffer()?.extend_from_slice(&moved),
             found => return Err(misplaced(format!("{found:?}"))),
         }
         Ok(())
     }
 
-    fn tell(&mut self, at: PhysicalOffset) {
-        if at - self.told >= TELL_BYTES {
-            self.told = at;
+    fn log(&mut self, at: PhysicalOffset) {
+        if at - self.last_reported >= PROGRESS_INTERVAL_BYTES {
+            self.last_reported = at;
             let (done, all) = (at - self.span.0, self.span.1 - self.span.0);
-            (self.tell)(&format!("log: {done} of {all} bytes, {} messages", self.account.messages));
+            (self.log)(&format!("log: {done} of {all} bytes, {} messages", self.stats.messages));
         }
     }
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::error::ImportError;
 use super::source::Source;
-use crate::config::{self, Config, Outside};
+use crate::config::{self, Config, HostEnv};
 use crate::env::Disk;
 
 /// Stands in the lines where the operator has to write the broker's name: the directory does not tell it.
-const UNKNOWN_NAME: &str = "the-name-it-had";
+const PLACEHOLDER_BROKER_NAME: &str = "the-name-it-had";
 
 /// The `[[broker]]` table of the new store.
 pub(super) struct Settings {
@@ -20,7 +20,7 @@ pub(super) struct Settings {
 }
 
 /// What the operator gave.
-pub(super) struct Given<'a> {
+pub(super) struct SettingsInput<'a> {
     /// The broker's `.conf`.
     pub(super) conf: Option<&'a Path>,
     /// `messageDelayLevel`.
@@ -31,27 +31,27 @@ pub(super) struct Given<'a> {
 
 /// Makes the lines and reads them.
 pub(super) fn settings(
-    given: &Given<'_>,
+    input: &SettingsInput<'_>,
     source: &Source,
     disk: &dyn Disk,
-    outside: &Outside,
+    outside: &HostEnv,
 ) -> Result<Settings, ImportError> {
     let text = |value: &str| toml::Value::from(value).to_string();
     let path = |path: &Path| text(&path.display().to_string());
     let mut lines = vec!["[[broker]]".to_owned()];
-    if let Some(conf) = given.conf {
+    if let Some(conf) = input.conf {
         lines.push(format!("include = {}", path(conf)));
         lines.push("enableDLegerCommitLog = false".to_owned());
-        lines.push(format!("storePathCommitLog = {}", path(&given.to.join("commitlog"))));
+        lines.push(format!("storePathCommitLog = {}", path(&input.to.join("commitlog"))));
     } else {
-        lines.push(format!("brokerName = {}", text(UNKNOWN_NAME)));
+        lines.push(format!("brokerName = {}", text(PLACEHOLDER_BROKER_NAME)));
     }
-    lines.push(format!("storePathRootDir = {}", path(given.to)));
+    lines.push(format!("storePathRootDir = {}", path(input.to)));
     lines.push(format!("mappedFileSizeCommitLog = {}", source.entries.file_bytes()));
     if let Some(bytes) = queue_file_bytes(disk, &source.root)? {
         lines.push(format!("mappedFileSizeConsumeQueue = {bytes}"));
     }
-    if let Some(levels) = given.delay_levels {
+    if let Some(levels) = input.delay_levels {
         lines.push(format!("messageDelayLevel = {}", text(levels)));
     }
     let lines = lines.join("\n") + "\n";
@@ -64,12 +64,12 @@ pub(super) fn settings(
 /// Bytes of a consume queue file of the source; none when it has no queue.
 fn queue_file_bytes(disk: &dyn Disk, root: &Path) -> Result<Option<u64>, ImportError> {
     let queues = root.join("consumequeue");
-    let folders = |folder: &PathBuf| -> Result<Vec<PathBuf>, ImportError> {
-        let entries = disk.list(folder).map_err(ImportError::io("list", folder))?;
-        Ok(entries.into_iter().filter(|entry| entry.is_dir).map(|entry| folder.join(entry.name)).collect())
+    let subdirs = |dir: &PathBuf| -> Result<Vec<PathBuf>, ImportError> {
+        let entries = disk.list(dir).map_err(ImportError::io("list", dir))?;
+        Ok(entries.into_iter().filter(|entry| entry.is_dir).map(|entry| dir.join(entry.name)).collect())
     };
-    for topic in folders(&queues)? {
-        for queue in folders(&topic)? {
+    for topic in subdirs(&queues)? {
+        for queue in subdirs(&topic)? {
             let files = disk.list(&queue).map_err(ImportError::io("list", &queue))?;
             if let Some(file) = files.iter().find(|file| !file.is_dir && file.len > 0 && file.len % 20 == 0) {
                 return Ok(Some(file.len));

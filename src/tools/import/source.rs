@@ -16,34 +16,34 @@ use std::sync::Arc;
 
 use super::choose::Candidate;
 use super::error::ImportError;
-use super::row::Row;
-use super::walk::{self, End};
+use super::row::LogFiles;
+use super::walk::{self, ScanEnd};
 use crate::env::{Disk, LockGuard};
 
 /// A value of `--from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SourceLocation {
     pub(super) root: PathBuf,
     data: Vec<PathBuf>,
     commit_log: Option<PathBuf>,
 }
 
-impl Place {
+impl SourceLocation {
     /// `ROOT[,data=FOLDER]...[,commitlog=FOLDER]`; paths are relative to `current`.
-    pub(super) fn parse(given: &str, current: &Path) -> Result<Place, ImportError> {
-        let wrong = |reason| ImportError::Place { given: given.to_owned(), reason };
+    pub(super) fn parse(given: &str, current_dir: &Path) -> Result<SourceLocation, ImportError> {
+        let invalid = |reason| ImportError::InvalidFrom { given: given.to_owned(), reason };
         let mut parts = given.split(',');
-        let root = parts.next().filter(|root| !root.is_empty()).ok_or_else(|| wrong("the root is missing"))?;
-        let mut place = Place { root: current.join(root), data: Vec::new(), commit_log: None };
+        let root = parts.next().filter(|root| !root.is_empty()).ok_or_else(|| invalid("the root is missing"))?;
+        let mut location = SourceLocation { root: current_dir.join(root), data: Vec::new(), commit_log: None };
         for part in parts {
             match part.split_once('=') {
-                Some((_, "")) | None => return Err(wrong("a folder is missing")),
-                Some(("data", folder)) => place.data.push(current.join(folder)),
-                Some(("commitlog", folder)) => place.commit_log = Some(current.join(folder)),
-                Some(_) => return Err(wrong("only data= and commitlog= are known")),
+                Some((_, "")) | None => return Err(invalid("a folder is missing")),
+                Some(("data", dir)) => location.data.push(current_dir.join(dir)),
+                Some(("commitlog", dir)) => location.commit_log = Some(current_dir.join(dir)),
+                Some(_) => return Err(invalid("only data= and commitlog= are known")),
             }
         }
-        Ok(place)
+        Ok(location)
     }
 }
 
@@ -53,11 +53,11 @@ pub(super) struct Source {
     /// The folder of its ordinary log.
     pub(super) commit_log: PathBuf,
     /// The log before DLedger's; mostly empty.
-    pub(super) before: Row,
+    pub(super) preceding_log: LogFiles,
     /// DLedger's log.
-    pub(super) entries: Row,
+    pub(super) entries: LogFiles,
     /// Where it ends, as far as the newest files say.
-    pub(super) end: End,
+    pub(super) end: ScanEnd,
     /// Its `currTerm`; none when the file is not there.
     pub(super) term: Option<i64>,
     /// Its `committedIndex`, -1 when unknown. Behind the truth by up to some seconds.
@@ -75,36 +75,36 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn open(disk: &Arc<dyn Disk>, place: &Place) -> Result<Source, ImportError> {
-        let root = place.root.clone();
+    pub(super) fn open(disk: &Arc<dyn Disk>, location: &SourceLocation) -> Result<Source, ImportError> {
+        let root = location.root.clone();
         if !disk.exists(&root) {
             return Err(ImportError::NoSource(root));
         }
         let path = root.join("lock");
-        let lock = disk.lock_to_read(&path).map_err(|error| match error.kind() {
+        let lock = disk.lock_shared(&path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => ImportError::Locked(path.clone()),
             _ => ImportError::io("lock", &path)(error),
         })?;
-        let commit_log = place.commit_log.clone().unwrap_or_else(|| root.join("commitlog"));
-        let before = Row::load(disk, std::slice::from_ref(&commit_log))?;
-        let (own, data) = folders(disk.as_ref(), place)?;
-        let entries = Row::load(disk, &data)?;
+        let commit_log = location.commit_log.clone().unwrap_or_else(|| root.join("commitlog"));
+        let preceding_log = LogFiles::load(disk, std::slice::from_ref(&commit_log))?;
+        let (dledger_dir, data) = dledger_dirs(disk.as_ref(), location)?;
+        let entries = LogFiles::load(disk, &data)?;
         if entries.is_empty() {
-            return Err(ImportError::NoLog { root, ordinary: !before.is_empty() });
+            return Err(ImportError::NoLog { root, has_commit_log: !preceding_log.is_empty() });
         }
-        let texts = |name: &str| own.as_ref().map(|own| text(disk.as_ref(), &own.join(name))).transpose();
+        let texts = |name: &str| dledger_dir.as_ref().map(|dledger_dir| read_text(disk.as_ref(), &dledger_dir.join(name))).transpose();
         let (checkpoint, term) = (texts("checkpoint")?.unwrap_or_default(), texts("currterm")?.unwrap_or_default());
         let crashed = disk.exists(&root.join("abort"));
         Ok(Source {
-            end: walk::end_of(&entries)?,
-            term: number(&term, "currTerm"),
-            id: own.as_deref().and_then(id).map(str::to_owned),
-            vote: value(&term, "voteLeader").map(str::to_owned),
-            committed: number(&checkpoint, "committedIndex").unwrap_or(-1),
-            stopped_at: number(&checkpoint, "endIndex").filter(|_| !crashed),
+            end: walk::find_end(&entries)?,
+            term: numeric_property(&term, "currTerm"),
+            id: dledger_dir.as_deref().and_then(id).map(str::to_owned),
+            vote: property(&term, "voteLeader").map(str::to_owned),
+            committed: numeric_property(&checkpoint, "committedIndex").unwrap_or(-1),
+            stopped_at: numeric_property(&checkpoint, "endIndex").filter(|_| !crashed),
             commit_log,
             crashed,
-            before,
+            preceding_log,
             entries,
             root,
             _lock: lock,
@@ -114,43 +114,43 @@ impl Source {
     /// As an election sees it, with the votes of all that are given.
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
         let votes = all.iter().filter(|other| self.id.is_some() && other.vote == self.id).count();
-        Candidate { last: self.end.last, votes, led: self.term.filter(|_| self.led()), committed: self.committed }
+        Candidate { last: self.end.last, votes, self_vote_term: self.term.filter(|_| self.voted_for_itself()), committed: self.committed }
     }
 
     /// Whether it led last, or wanted to.
-    pub(super) fn led(&self) -> bool {
+    pub(super) fn voted_for_itself(&self) -> bool {
         self.id.is_some() && self.vote == self.id
     }
 
     /// Whether an ordered stop says that the entries end with the one before `end`: then bytes behind it are left over from before the log was cut
     /// back, which DLedger does not erase.
-    pub(super) fn stopped_at(&self, end: &End) -> bool {
+    pub(super) fn stopped_at(&self, end: &ScanEnd) -> bool {
         end.last.is_some() && end.last.map(|last| last.index) == self.stopped_at
     }
 }
 
 /// DLedger's own folder, and those of the data files.
-fn folders(disk: &dyn Disk, place: &Place) -> Result<(Option<PathBuf>, Vec<PathBuf>), ImportError> {
-    let mut names = disk.list(&place.root).map_err(ImportError::io("list", &place.root))?;
+fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<PathBuf>, Vec<PathBuf>), ImportError> {
+    let mut names = disk.list(&location.root).map_err(ImportError::io("list", &location.root))?;
     names.retain(|entry| entry.is_dir && entry.name.starts_with("dledger-"));
-    let own: Vec<PathBuf> = names.iter().map(|entry| place.root.join(&entry.name)).collect();
-    match (own.as_slice(), place.data.as_slice()) {
-        ([own], []) => Ok((Some(own.clone()), vec![own.join("data")])),
-        ([own], data) => Ok((Some(own.clone()), data.to_vec())),
+    let dledger_dir: Vec<PathBuf> = names.iter().map(|entry| location.root.join(&entry.name)).collect();
+    match (dledger_dir.as_slice(), location.data.as_slice()) {
+        ([dledger_dir], []) => Ok((Some(dledger_dir.clone()), vec![dledger_dir.join("data")])),
+        ([dledger_dir], data) => Ok((Some(dledger_dir.clone()), data.to_vec())),
         ([], []) => Ok((None, Vec::new())),
         (_, []) => {
             let names = names.into_iter().map(|entry| entry.name).collect();
-            Err(ImportError::SeveralLogs { root: place.root.clone(), names })
+            Err(ImportError::SeveralLogs { root: location.root.clone(), names })
         }
         // Of several only the one that holds the data is meant.
         (several, data) => {
-            Ok((several.iter().find(|own| data.iter().any(|data| data.starts_with(own))).cloned(), data.to_vec()))
+            Ok((several.iter().find(|dledger_dir| data.iter().any(|data| data.starts_with(dledger_dir))).cloned(), data.to_vec()))
         }
     }
 }
 
 /// A text file of DLedger's; its `.bak` when a crash left only that.
-fn text(disk: &dyn Disk, path: &Path) -> Result<String, ImportError> {
+fn read_text(disk: &dyn Disk, path: &Path) -> Result<String, ImportError> {
     for path in [path.to_owned(), path.with_extension("bak")] {
         if disk.exists(&path) {
             let bytes = disk.read(&path).map_err(ImportError::io("read", &path))?;
@@ -163,18 +163,18 @@ fn text(disk: &dyn Disk, path: &Path) -> Result<String, ImportError> {
 }
 
 /// The member of a folder `dledger-<selfId>`.
-fn id(own: &Path) -> Option<&str> {
-    own.file_name()?.to_str()?.strip_prefix("dledger-")
+fn id(dledger_dir: &Path) -> Option<&str> {
+    dledger_dir.file_name()?.to_str()?.strip_prefix("dledger-")
 }
 
 /// A value of a Java properties text.
-fn value<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+fn property<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim())
 }
 
-fn number(text: &str, key: &str) -> Option<i64> {
-    value(text, key)?.parse().ok()
+fn numeric_property(text: &str, key: &str) -> Option<i64> {
+    property(text, key)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -182,28 +182,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_a_root_and_folders_elsewhere() {
-        let parse = |given| Place::parse(given, Path::new("/now"));
-        let place = |root: &str, data: &[&str], commit_log: Option<&str>| Place {
+    fn a_location_is_a_root_with_optional_directories() {
+        let parse = |given| SourceLocation::parse(given, Path::new("/now"));
+        let location = |root: &str, data: &[&str], commit_log: Option<&str>| SourceLocation {
             root: root.into(),
             data: data.iter().map(PathBuf::from).collect(),
             commit_log: commit_log.map(PathBuf::from),
         };
-        assert_eq!(parse("/a").unwrap(), place("/a", &[], None));
-        assert_eq!(parse("a,data=b,data=/c,commitlog=d").unwrap(), place("/now/a", &["/now/b", "/c"], Some("/now/d")));
-        for wrong in ["", ",data=x", "/a,data=", "/a,x", "/a,log=x"] {
-            assert!(matches!(parse(wrong), Err(ImportError::Place { .. })), "{wrong}");
+        assert_eq!(parse("/a").unwrap(), location("/a", &[], None));
+        assert_eq!(parse("a,data=b,data=/c,commitlog=d").unwrap(), location("/now/a", &["/now/b", "/c"], Some("/now/d")));
+        for invalid in ["", ",data=x", "/a,data=", "/a,x", "/a,log=x"] {
+            assert!(matches!(parse(invalid), Err(ImportError::InvalidFrom { .. })), "{invalid}");
         }
     }
 
     #[test]
-    fn values_of_a_java_text() {
+    fn java_properties_are_parsed() {
         let text = "committedIndex=1525\nendIndex = -1\nvoteLeader=n0\n";
         assert_eq!(
-            ["committedIndex", "endIndex", "voteLeader", "x"].map(|key| number(text, key)),
+            ["committedIndex", "endIndex", "voteLeader", "x"].map(|key| numeric_property(text, key)),
             [Some(1525), Some(-1), None, None]
         );
-        assert_eq!(value(text, "voteLeader"), Some("n0"));
+        assert_eq!(property(text, "voteLeader"), Some("n0"));
         assert_eq!(["/a/dledger-n0", "/a/data"].map(|path| id(Path::new(path))), [Some("n0"), None]);
     }
 }

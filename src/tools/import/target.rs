@@ -20,13 +20,13 @@ use crate::store::{Event, Store};
 /// So many bytes are written at once.
 const WRITE_BYTES: usize = 4 << 20;
 /// How often the progress of the last step is told.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Where the new store is made, and where it goes.
 pub(super) struct Target {
     disk: Arc<dyn Disk>,
     to: PathBuf,
-    making: PathBuf,
+    staging_dir: PathBuf,
 }
 
 impl Target {
@@ -34,12 +34,12 @@ impl Target {
     pub(super) fn new(disk: &Arc<dyn Disk>, to: &Path, sources: &[&Path]) -> Result<Target, ImportError> {
         let mut name = to.as_os_str().to_owned();
         name.push(".importing");
-        let making = PathBuf::from(name);
+        let staging_dir = PathBuf::from(name);
         if let Some(from) = sources.iter().find(|from| to.starts_with(from) || from.starts_with(to)) {
             return Err(ImportError::Nested { to: to.to_owned(), from: from.to_path_buf() });
         }
-        if disk.exists(&making) {
-            return Err(ImportError::Unfinished(making));
+        if disk.exists(&staging_dir) {
+            return Err(ImportError::Unfinished(staging_dir));
         }
         if disk.exists(to) {
             // A file in its place cannot be listed.
@@ -53,42 +53,42 @@ impl Target {
                 return Err(ImportError::MountPoint(to.to_owned()));
             }
         }
-        Ok(Target { disk: Arc::clone(disk), to: to.to_owned(), making })
+        Ok(Target { disk: Arc::clone(disk), to: to.to_owned(), staging_dir })
     }
 
     /// The folder it is made in.
     pub(super) fn root(&self) -> &Path {
-        &self.making
+        &self.staging_dir
     }
 
     /// The folder of its log.
     pub(super) fn commit_log(&self) -> PathBuf {
-        self.making.join("commitlog")
+        self.staging_dir.join("commitlog")
     }
 
     /// Makes the folders, if there is room for so many bytes.
-    pub(super) fn begin(&self, needed: u64) -> Result<(), ImportError> {
+    pub(super) fn create_dirs(&self, needed: u64) -> Result<(), ImportError> {
         let commit_log = self.commit_log();
         self.disk.create_dir(&commit_log).map_err(ImportError::io("create", &commit_log))?;
-        let space = self.disk.space(&self.making).map_err(ImportError::io("look at", &self.making))?;
+        let space = self.disk.space(&self.staging_dir).map_err(ImportError::io("look at", &self.staging_dir))?;
         if space.available < needed {
-            let path = self.making.parent().unwrap_or(&self.making).to_owned();
-            return Err(ImportError::Space { path, needed, available: space.available });
+            let path = self.staging_dir.parent().unwrap_or(&self.staging_dir).to_owned();
+            return Err(ImportError::InsufficientSpace { path, needed, available: space.available });
         }
         Ok(())
     }
 
     /// Takes over a file of the source's `config`.
-    pub(super) fn copy(&self, from: &Path, folder: &Path, name: &str) -> Result<(), ImportError> {
+    pub(super) fn copy(&self, from: &Path, dir: &Path, name: &str) -> Result<(), ImportError> {
         let content = self.disk.read(from).map_err(ImportError::io("read", from))?;
-        let path = folder.join(name);
+        let path = dir.join(name);
         self.disk.replace(&path, &content, None).map_err(ImportError::io("write", &path))
     }
 
     /// An import that is given up leaves nothing.
-    pub(super) fn give_up(&self) {
-        if let Err(error) = self.disk.remove_dir(&self.making) {
-            tracing::warn!(path = %self.making.display(), %error, "cannot delete the unfinished import");
+    pub(super) fn abort(&self) {
+        if let Err(error) = self.disk.remove_dir(&self.staging_dir) {
+            tracing::warn!(path = %self.staging_dir.display(), %error, "cannot delete the unfinished import");
         }
     }
 
@@ -98,14 +98,14 @@ impl Target {
         &self,
         options: Options,
         now: Millis,
-        tell: &mut dyn FnMut(&str),
+        log: &mut dyn FnMut(&str),
     ) -> Result<(u64, PhysicalOffset), ImportError> {
         // Nothing waits for time here.
         let now = Now { wall: now, steady: Moment(0) };
         let progress = Arc::new(Progress::default());
-        let mut store = self.open(options, now, &progress, tell)?;
+        let mut store = self.open(options, now, &progress, log)?;
         let (found, end) = (progress.records(), store.written());
-        stop(&mut store, self.disk.as_ref(), now)?;
+        shut_down(&mut store, self.disk.as_ref(), now)?;
         Ok((found, end))
     }
 
@@ -115,28 +115,28 @@ impl Target {
         options: Options,
         now: Now,
         progress: &Arc<Progress>,
-        tell: &mut dyn FnMut(&str),
+        log: &mut dyn FnMut(&str),
     ) -> Result<Store, ImportError> {
-        let (answer, opened) = crossbeam_channel::bounded(1);
-        let (disk, seen) = (Arc::clone(&self.disk), Arc::clone(progress));
-        let job = move || drop(answer.send(Store::open(options, disk, now, &seen)));
-        let pool = IoPool::start(1, 1).map_err(ImportError::io("start a thread for", &self.making))?;
+        let (sender, opened) = crossbeam_channel::bounded(1);
+        let (disk, job_progress) = (Arc::clone(&self.disk), Arc::clone(progress));
+        let job = move || drop(sender.send(Store::open(options, disk, now, &job_progress)));
+        let pool = IoPool::start(1, 1).map_err(ImportError::io("start a thread for", &self.staging_dir))?;
         if let Err(refused) = pool.share(1, 1).submit(Box::new(job)) {
             (refused.job)();
         }
         loop {
-            match opened.recv_timeout(TELL_EVERY) {
+            match opened.recv_timeout(PROGRESS_INTERVAL) {
                 Ok(store) => return Ok(store?),
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
                     let (done, total) = progress.bytes();
-                    tell(&format!(
+                    log(&format!(
                         "consume queues and index: {done} of {total} bytes, {} messages",
                         progress.records()
                     ));
                 }
                 Err(crossbeam_channel::RecvTimeoutError::Disconnected) => {
                     let lost = std::io::Error::other("its thread ended");
-                    return Err(ImportError::io("open", &self.making)(lost));
+                    return Err(ImportError::io("open", &self.staging_dir)(lost));
                 }
             }
         }
@@ -144,19 +144,19 @@ impl Target {
 
     /// Gives the new store its name.
     pub(super) fn finish(&self) -> Result<(), ImportError> {
-        self.disk.sync_dir(&self.making).map_err(ImportError::io("sync", &self.making))?;
-        self.disk.rename(&self.making, &self.to).map_err(ImportError::io("rename to", &self.to))?;
+        self.disk.sync_dir(&self.staging_dir).map_err(ImportError::io("sync", &self.staging_dir))?;
+        self.disk.rename(&self.staging_dir, &self.to).map_err(ImportError::io("rename to", &self.to))?;
         let parent = self.to.parent().unwrap_or(&self.to);
         self.disk.sync_dir(parent).map_err(ImportError::io("sync", parent))
     }
 }
 
 /// An ordered stop: everything synced, the checkpoint written, `abort` gone.
-fn stop(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
+fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
     let mut events = Vec::new();
     store.drain();
     while !store.is_drained() {
-        store.follow(&mut Vec::new());
+        store.reput(&mut Vec::new());
         for job in store.jobs(now) {
             events.extend(store.complete(job.run(disk), now.wall));
         }
@@ -170,9 +170,9 @@ fn stop(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError>
 }
 
 /// Writes the files of a commit log one behind the other.
-pub(super) struct Output {
+pub(super) struct CommitLogWriter {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     segment_bytes: i64,
     file: Option<Arc<dyn File>>,
     buffer: BytesMut,
@@ -180,18 +180,18 @@ pub(super) struct Output {
     at: PhysicalOffset,
 }
 
-impl Output {
+impl CommitLogWriter {
     /// Begins at the start of a file.
-    pub(super) fn new(disk: &Arc<dyn Disk>, folder: &Path, start: PhysicalOffset, segment_bytes: i64) -> Output {
-        let (disk, folder) = (Arc::clone(disk), folder.to_owned());
-        Output { disk, folder, segment_bytes, file: None, buffer: BytesMut::new(), at: start }
+    pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, start: PhysicalOffset, segment_bytes: i64) -> CommitLogWriter {
+        let (disk, dir) = (Arc::clone(disk), dir.to_owned());
+        CommitLogWriter { disk, dir, segment_bytes, file: None, buffer: BytesMut::new(), at: start }
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.join(layout::offset_name(self.at.0 - self.within()))
+        self.dir.join(layout::offset_name(self.at.0 - self.file_offset()))
     }
 
-    fn within(&self) -> i64 {
+    fn file_offset(&self) -> i64 {
         self.at.0.rem_euclid(self.segment_bytes)
     }
 
@@ -212,7 +212,7 @@ impl Output {
                 self.disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?
             }
         };
-        file.write_all_at(self.within().unsigned_abs(), &self.buffer).map_err(Error::io("write", &path))?;
+        file.write_all_at(self.file_offset().unsigned_abs(), &self.buffer).map_err(Error::io("write", &path))?;
         self.file = Some(file);
         self.at = self.at + i64::try_from(self.buffer.len()).unwrap_or(0);
         self.buffer.clear();
@@ -222,7 +222,7 @@ impl Output {
     /// Closes the file with a blank; what follows goes to the next one.
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
         self.write()?;
-        let (path, left) = (self.path(), self.segment_bytes - self.within());
+        let (path, left) = (self.path(), self.segment_bytes - self.file_offset());
         let end = self.at + left;
         self.buffer.extend_from_slice(&record::blank(i32::try_from(left).unwrap_or(i32::MAX)));
         self.write()?;
@@ -242,6 +242,6 @@ impl Output {
         if let Some(file) = self.file.take() {
             file.sync().map_err(Error::io("sync", &path))?;
         }
-        self.disk.sync_dir(&self.folder).map_err(Error::io("sync", &self.folder))
+        self.disk.sync_dir(&self.dir).map_err(Error::io("sync", &self.dir))
     }
 }

@@ -6,24 +6,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Arguments, Damage, ImportError, Machine, run};
-use crate::config::{Config, Outside};
+use super::{Arguments, EntryCorruption, ImportError, ImportContext, run};
+use crate::config::{Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
-use crate::protocol::dledger_entry::Mark;
-use crate::protocol::dledger_entry::testing::{Message, entry_of, record};
+use crate::protocol::dledger_entry::EntryId;
+use crate::protocol::dledger_entry::testing::{Message, encode_entry, record};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId};
 use crate::protocol::record::{BodyCrc, blank};
 use crate::store::Options;
 use crate::store::Progress;
 use crate::store::Store;
 use crate::store::layout::offset_name;
-use crate::store::record::{self, Found};
+use crate::store::record::{self, RecordParseResult};
 
-const FILE: usize = 4096;
+const FILE_BYTES: usize = 4096;
 
 /// A machine of which the configuration knows nothing but files.
-fn outside() -> Outside {
-    Outside {
+fn outside() -> HostEnv {
+    HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
         var: Box::new(|_| None),
         local_address: std::net::Ipv4Addr::LOCALHOST.into(),
@@ -38,7 +38,7 @@ struct Member {
     /// Start of its data files.
     start: usize,
     data: Vec<u8>,
-    mark: Mark,
+    id: EntryId,
     /// Where each entry begins.
     entries: Vec<usize>,
     queue_offset: i64,
@@ -51,13 +51,13 @@ impl Member {
         fs::write(root.join("config/topics.json"), r#"{"topicConfigTable":{"TopicTest":{}}}"#).unwrap();
         fs::write(root.join("config/consumerOffset.json"), r#"{"offsetTable":{"TopicTest@g":{1:3}}}"#).unwrap();
         fs::write(root.join("config/timercheck"), "of another place").unwrap();
-        let mark = Mark { term: 2, index: 0 };
-        Member { root, start: 0, data: Vec::new(), mark, entries: Vec::new(), queue_offset: 0 }
+        let id = EntryId { term: 2, index: 0 };
+        Member { root, start: 0, data: Vec::new(), id, entries: Vec::new(), queue_offset: 0 }
     }
 
     /// The log begins at this position, index and queue offset: what was before was deleted, or was no DLedger log.
     fn starting(self, start: usize, index: i64, queue_offset: i64) -> Member {
-        Member { start, mark: Mark { index, ..self.mark }, queue_offset, ..self }
+        Member { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
     }
 
     fn position(&self) -> usize {
@@ -65,15 +65,15 @@ impl Member {
     }
 
     fn entry(&mut self, magic: i32, size: usize, body: impl FnOnce(usize) -> Vec<u8>) {
-        let room = FILE - self.position() % FILE;
-        if 48 + size + 8 > room {
-            self.data.extend([(-1i32).to_be_bytes(), i32::try_from(room).unwrap().to_be_bytes()].concat());
-            self.data.resize(self.data.len() - 8 + room, 0);
+        let remaining = FILE_BYTES - self.position() % FILE_BYTES;
+        if 48 + size + 8 > remaining {
+            self.data.extend([(-1i32).to_be_bytes(), i32::try_from(remaining).unwrap().to_be_bytes()].concat());
+            self.data.resize(self.data.len() - 8 + remaining, 0);
         }
         let position = self.position();
         self.entries.push(position);
-        self.data.extend(entry_of(magic, self.mark, position as i64, &body(position + 48)));
-        self.mark.index += 1;
+        self.data.extend(encode_entry(magic, self.id, position as i64, &body(position + 48)));
+        self.id.index += 1;
     }
 
     /// Messages with bodies of these lengths.
@@ -88,36 +88,36 @@ impl Member {
         self
     }
 
-    fn of_its_own(mut self, magic: i32) -> Member {
+    fn internal_entry(mut self, magic: i32) -> Member {
         self.entry(magic, 10, |_| vec![7; 10]);
         self
     }
 
     /// DLedger's checkpoint, and whether the broker was stopped in order.
     fn checkpoint(self, committed: i64, end: i64, stopped: bool) -> Member {
-        let own = self.root.join("dledger-n0");
-        fs::create_dir_all(&own).unwrap();
-        fs::write(own.join("checkpoint"), format!("committedIndex={committed}\nendIndex={end}\n")).unwrap();
+        let dledger_dir = self.root.join("dledger-n0");
+        fs::create_dir_all(&dledger_dir).unwrap();
+        fs::write(dledger_dir.join("checkpoint"), format!("committedIndex={committed}\nendIndex={end}\n")).unwrap();
         if !stopped {
             fs::write(self.root.join("abort"), "").unwrap();
         }
         self
     }
 
-    fn spoil(mut self, entry: usize, at: usize, with: &[u8]) -> Member {
+    fn corrupt(mut self, entry: usize, at: usize, with: &[u8]) -> Member {
         let at = self.entries[entry] - self.start + at;
         self.data[at..at + with.len()].copy_from_slice(with);
         self
     }
 
-    fn cut(mut self, len: usize) -> Member {
+    fn truncate(mut self, len: usize) -> Member {
         self.data.truncate(self.data.len() - len);
         self
     }
 
     fn written(self) -> Member {
-        let folder = self.root.join("dledger-n0/data");
-        write(&folder, self.start, &self.data);
+        let dir = self.root.join("dledger-n0/data");
+        write(&dir, self.start, &self.data);
         self
     }
 
@@ -127,12 +127,12 @@ impl Member {
 }
 
 /// Files of a log.
-fn write(folder: &Path, start: usize, data: &[u8]) {
-    fs::create_dir_all(folder).unwrap();
-    for (number, piece) in data.chunks(FILE).enumerate() {
-        let mut piece = piece.to_vec();
-        piece.resize(FILE, 0);
-        fs::write(folder.join(offset_name((start + number * FILE) as i64)), piece).unwrap();
+fn write(dir: &Path, start: usize, data: &[u8]) {
+    fs::create_dir_all(dir).unwrap();
+    for (number, chunk) in data.chunks(FILE_BYTES).enumerate() {
+        let mut chunk = chunk.to_vec();
+        chunk.resize(FILE_BYTES, 0);
+        fs::write(dir.join(offset_name((start + number * FILE_BYTES) as i64)), chunk).unwrap();
     }
 }
 
@@ -144,7 +144,7 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
     let arguments = Arguments { from, to: to.to_owned(), conf: None, delay_levels: None, cut_damaged };
     let outside = outside();
     let mut machine =
-        Machine { disk: Arc::new(SystemDisk), outside: &outside, now: Millis(1_700_000_000_000), tell: &mut |_| {} };
+        ImportContext { disk: Arc::new(SystemDisk), outside: &outside, now: Millis(1_700_000_000_000), log: &mut |_| {} };
     run(&arguments, &mut machine)
 }
 
@@ -156,12 +156,12 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     let log: Vec<u8> = names.iter().flat_map(|path| fs::read(path).unwrap()).collect();
     let (mut at, mut found) = (0, Vec::new());
     while at < log.len() {
-        match record::find(&log[at..], PhysicalOffset((begin + at) as i64), BodyCrc::Check) {
-            Found::Record(record) => {
+        match record::parse_at(&log[at..], PhysicalOffset((begin + at) as i64), BodyCrc::Check) {
+            RecordParseResult::Record(record) => {
                 found.push((record.queue_offset.0, record.body.len()));
                 at += record.bytes.len();
             }
-            Found::Blank => at = at.next_multiple_of(FILE),
+            RecordParseResult::Blank => at = at.next_multiple_of(FILE_BYTES),
             _ => break,
         }
     }
@@ -169,7 +169,7 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     assert!(!to.join("abort").exists() && to.join("config/timercheck").exists());
     assert!(to.join("config/consumerOffset.json").exists());
     let lines = format!(
-        "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"{}\"\nmappedFileSizeCommitLog = {FILE}\n",
+        "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"{}\"\nmappedFileSizeCommitLog = {FILE_BYTES}\n",
         to.display()
     );
     let (config, _) = Config::load(Path::new("test"), lines.as_bytes(), &outside()).unwrap();
@@ -177,16 +177,16 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
     let options = Options::new(broker.store, broker.delay_levels);
     let store = Store::open(options, Arc::new(SystemDisk), Now::default(), &Progress::default()).unwrap();
     let range = store.view().queue_range("TopicTest", QueueId(1));
-    let numbers = (expected[0].0, expected[expected.len() - 1].0 + 1);
-    assert_eq!((range.min.0, range.max.0), numbers, "the queue");
+    let offsets = (expected[0].0, expected[expected.len() - 1].0 + 1);
+    assert_eq!((range.min.0, range.max.0), offsets, "the queue");
 }
 
 #[test]
-fn files_blanks_and_entries_of_its_own() {
+fn imports_several_files_with_blanks_and_internal_entries() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let bodies = [40, 2400, 40, 3280, 1, 3800, 0, 1200, 1200];
-    let member = Member::new(directory.path(), "a").messages(&bodies[..4]).of_its_own(2).of_its_own(3);
+    let member = Member::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
     let member = member.messages(&bodies[4..]).checkpoint(10, 10, false).written();
     let summary = member.import(&to).unwrap();
     assert!(summary.contains("2 entries of DLedger's own"), "{summary}");
@@ -195,22 +195,22 @@ fn files_blanks_and_entries_of_its_own() {
 }
 
 #[test]
-fn a_log_whose_beginning_was_deleted() {
+fn imports_a_log_whose_oldest_files_were_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").starting(3 * FILE, 90, 17).messages(&[2000, 2000, 2000]);
+    let member = Member::new(directory.path(), "a").starting(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
     member.checkpoint(92, 92, true).written().import(&to).unwrap();
-    check(&to, 3 * FILE, &[(17, 2000), (18, 2000), (19, 2000)]);
+    check(&to, 3 * FILE_BYTES, &[(17, 2000), (18, 2000), (19, 2000)]);
 }
 
 #[test]
-fn data_files_in_folders_elsewhere() {
+fn imports_data_files_from_other_directories() {
     let directory = tempfile::tempdir().unwrap();
     let (to, disks) = (directory.path().join("to"), ["one", "two"].map(|name| directory.path().join(name)));
     let member = Member::new(directory.path(), "a").messages(&[3000, 3000, 3000]).written();
     let data = member.root.join("dledger-n0/data");
     for (number, disk) in [0, 1, 0].into_iter().enumerate() {
-        let name = offset_name((number * FILE) as i64);
+        let name = offset_name((number * FILE_BYTES) as i64);
         fs::create_dir_all(&disks[disk]).unwrap();
         fs::copy(data.join(&name), disks[disk].join(&name)).unwrap();
     }
@@ -222,29 +222,29 @@ fn data_files_in_folders_elsewhere() {
 }
 
 #[test]
-fn an_ordinary_log_before_the_entries() {
+fn imports_a_commit_log_that_precedes_the_dledger_log() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").starting(2 * FILE, 0, 3).messages(&[20, 3200]).written();
+    let member = Member::new(directory.path(), "a").starting(2 * FILE_BYTES, 0, 3).messages(&[20, 3200]).written();
     let mut old = Vec::new();
     for number in 0..3i64 {
         let body = vec![b'o'; 1600];
         let message = Message { body: &body, queue_offset: number, ..Message::default() };
         old.extend(record(old.len() as i64, &message));
         if number > 0 {
-            let end = old.len().next_multiple_of(FILE);
+            let end = old.len().next_multiple_of(FILE_BYTES);
             old.extend(blank((end - old.len()) as i32));
             // What stands behind the filler has no meaning.
             old.resize(end, 0xFF);
         }
     }
-    assert_eq!(old.len(), 2 * FILE);
-    let mut spoilt = old.clone();
-    spoilt[95] ^= 1;
-    write(&member.root.join("commitlog"), 0, &spoilt);
-    assert!(matches!(member.import(&to), Err(ImportError::OldDamaged { at: PhysicalOffset(0), .. })));
+    assert_eq!(old.len(), 2 * FILE_BYTES);
+    let mut corrupted = old.clone();
+    corrupted[95] ^= 1;
+    write(&member.root.join("commitlog"), 0, &corrupted);
+    assert!(matches!(member.import(&to), Err(ImportError::CommitLogCorrupt { at: PhysicalOffset(0), .. })));
     fs::remove_dir_all(member.root.join("commitlog")).unwrap();
-    write(&member.root.join("commitlog"), 0, &old[..FILE]);
+    write(&member.root.join("commitlog"), 0, &old[..FILE_BYTES]);
     assert!(matches!(member.import(&to), Err(ImportError::Gap { .. })));
     write(&member.root.join("commitlog"), 0, &old);
     member.import(&to).unwrap();
@@ -252,11 +252,11 @@ fn an_ordinary_log_before_the_entries() {
 }
 
 #[test]
-fn a_torn_end_is_left_out() {
+fn a_torn_tail_is_skipped() {
     let torn = [
-        ("cut", Member::cut as fn(Member, usize) -> Member, 30),
-        ("spoilt", |member: Member, at| member.spoil(2, at, b"?"), 48 + 90),
-        ("head only", Member::cut, 3890),
+        ("cut", Member::truncate as fn(Member, usize) -> Member, 30),
+        ("spoilt", |member: Member, at| member.corrupt(2, at, b"?"), 48 + 90),
+        ("head only", Member::truncate, 3890),
     ];
     for (name, tear, at) in torn {
         let directory = tempfile::tempdir().unwrap();
@@ -269,17 +269,17 @@ fn a_torn_end_is_left_out() {
 }
 
 #[test]
-fn damage_with_entries_behind_it_is_an_error_unless_it_is_wished() {
+fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
     // In the newest file, and in one before it; the last case is a page that never reached the disk.
     for (entry, at, with, hole) in [(9, 48 + 90, &b"?"[..], false), (5, 48 + 90, b"?", false), (1, 0, &[0; 40], true)] {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, false);
         let (bad, next) = (member.entries[entry] as i64, member.entries[entry + 1] as i64);
-        let member = member.spoil(entry, at, with).written();
+        let member = member.corrupt(entry, at, with).written();
         match member.import(&to) {
-            Err(ImportError::Damaged { at, behind, damage, .. }) => {
-                assert_eq!((at.0, behind.0, damage == Damage::Hole), (bad, next, hole));
+            Err(ImportError::Corrupt { at, next_entry: behind, corruption, .. }) => {
+                assert_eq!((at.0, behind.0, corruption == EntryCorruption::Hole), (bad, next, hole));
             }
             other => panic!("{other:?}"),
         }
@@ -292,13 +292,13 @@ fn damage_with_entries_behind_it_is_an_error_unless_it_is_wished() {
 }
 
 #[test]
-fn what_an_old_leader_had_to_give_up_is_no_damage_after_an_ordered_stop() {
+fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
     let import = |stopped: bool| {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
         let mut member = Member::new(directory.path(), "a").messages(&[100, 100]);
         // Entries of a term that lost, behind the last one that was agreed on.
-        member.mark = Mark { term: 1, index: 7 };
+        member.id = EntryId { term: 1, index: 7 };
         let member = member.messages(&[100, 100]).checkpoint(1, 1, stopped).written();
         let imported = member.import(&to);
         if imported.is_ok() {
@@ -307,11 +307,11 @@ fn what_an_old_leader_had_to_give_up_is_no_damage_after_an_ordered_stop() {
         imported
     };
     assert!(import(true).is_ok());
-    assert!(matches!(import(false), Err(ImportError::Damaged { damage: Damage::Order { .. }, .. })));
+    assert!(matches!(import(false), Err(ImportError::Corrupt { corruption: EntryCorruption::Order { .. }, .. })));
 }
 
 #[test]
-fn the_newest_log_of_the_members_is_taken() {
+fn the_member_with_the_newest_log_is_imported() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, true).written();
@@ -325,11 +325,11 @@ fn the_newest_log_of_the_members_is_taken() {
     check(&directory.path().join("led"), 0, &[(0, 1), (1, 2), (2, 4)]);
     let lost = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).written();
     let alone = lost.import(&directory.path().join("alone"));
-    assert!(matches!(alone, Err(ImportError::Uncommitted { last: 0, committed: 2, .. })), "{alone:?}");
+    assert!(matches!(alone, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{alone:?}");
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_and_leaves_nothing() {
+fn invalid_input_is_rejected_and_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, true).written();

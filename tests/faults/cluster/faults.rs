@@ -16,48 +16,48 @@ use std::time::Instant;
 
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 
-use crate::cluster::network::{Host, Network, Way};
-use crate::cluster::pair::{Pair, Places};
-use crate::draws::Draws;
+use crate::cluster::network::{Host, Network, LinkCondition};
+use crate::cluster::pair::{Pair, PairHosts};
+use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::Load;
 use crate::support::{Outcome, Peer, until};
 use crate::world;
 
 /// Silence is noticed soon.
-const SHORT_SILENCE: &str = "haSendHeartbeatInterval = 500\nhaHousekeepingInterval = 2000\n";
+const SHORT_HA_TIMEOUTS: &str = "haSendHeartbeatInterval = 500\nhaHousekeepingInterval = 2000\n";
 
 const MASTER: Host = Host(1);
 const SLAVE: Host = Host(2);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    Parted,
+    Partitioned,
     /// Nothing the master sends arrives.
-    SlaveHearsNothing,
+    MasterToSlaveBlocked,
     /// Nothing the slave sends arrives.
-    MasterHearsNothing,
-    Loss,
-    Delay,
+    SlaveToMasterBlocked,
+    PacketLoss,
+    PacketDelay,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Victim {
-    Nobody,
+    Neither,
     Master,
     Slave,
 }
 
 #[test]
 fn sync_flush_keeps_what_both_acknowledged() -> Outcome<()> {
-    world::of_its_own("faults::cluster::faults::sync_flush_keeps_what_both_acknowledged", || {
+    world::run_isolated("faults::cluster::faults::sync_flush_keeps_what_both_acknowledged", || {
         faults_under_load("SYNC_FLUSH")
     })
 }
 
 #[test]
 fn async_flush_keeps_what_both_acknowledged() -> Outcome<()> {
-    world::of_its_own("faults::cluster::faults::async_flush_keeps_what_both_acknowledged", || {
+    world::run_isolated("faults::cluster::faults::async_flush_keeps_what_both_acknowledged", || {
         faults_under_load("ASYNC_FLUSH")
     })
 }
@@ -65,90 +65,90 @@ fn async_flush_keeps_what_both_acknowledged() -> Outcome<()> {
 fn faults_under_load(flush: &str) -> Outcome<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
-        let mut draws = Draws::from_environment();
-        let network = Network::create(draws.next(), 2)?;
-        let places =
-            Places { names: network.place(Host::TEST), master: network.place(MASTER), slave: network.place(SLAVE) };
-        let pair = Pair::start(flush, places, SHORT_SILENCE).await?;
+        let mut rng = SeededRng::from_environment();
+        let network = Network::create(rng.next(), 2)?;
+        let hosts =
+            PairHosts { name_server: network.network_host(Host::TEST), master: network.network_host(MASTER), slave: network.network_host(SLAVE) };
+        let pair = Pair::start(flush, hosts, SHORT_HA_TIMEOUTS).await?;
         let journal = Arc::new(Journal::default());
-        let load = Some(Load::start(&pair.master.address, &journal, draws.next()));
-        let mut scene = Scene { network, pair, journal, load, draws };
-        for (fault, victim) in scene.plan() {
-            scene.suffer(fault, victim).await?;
+        let load = Some(Load::start(&pair.master.address, &journal, rng.next()));
+        let mut scenario = Scenario { network, pair, journal, load, rng };
+        for (fault, victim) in scenario.plan() {
+            scenario.run_fault(fault, victim).await?;
         }
-        scene.end().await
+        scenario.finish().await
     })
 }
 
-struct Scene {
+struct Scenario {
     network: Network,
     pair: Pair,
     journal: Arc<Journal>,
     load: Option<Load>,
-    draws: Draws,
+    rng: SeededRng,
 }
 
-impl Scene {
+impl Scenario {
     /// Each fault once, with a victim each, both in orders of their own.
     fn plan(&mut self) -> Vec<(Fault, Victim)> {
         let mut faults =
-            [Fault::Parted, Fault::SlaveHearsNothing, Fault::MasterHearsNothing, Fault::Loss, Fault::Delay];
-        let mut victims = [Victim::Nobody, Victim::Master, Victim::Master, Victim::Slave, Victim::Slave];
+            [Fault::Partitioned, Fault::MasterToSlaveBlocked, Fault::SlaveToMasterBlocked, Fault::PacketLoss, Fault::PacketDelay];
+        let mut victims = [Victim::Neither, Victim::Master, Victim::Master, Victim::Slave, Victim::Slave];
         for last in (1..faults.len()).rev() {
-            faults.swap(last, self.draws.between(0, last));
-            victims.swap(last, self.draws.between(0, last));
+            faults.swap(last, self.rng.between(0, last));
+            victims.swap(last, self.rng.between(0, last));
         }
         faults.into_iter().zip(victims).collect()
     }
 
-    async fn suffer(&mut self, fault: Fault, victim: Victim) -> Outcome<()> {
-        let before = self.journal.count() + self.draws.between(1, 200);
+    async fn run_fault(&mut self, fault: Fault, victim: Victim) -> Outcome<()> {
+        let before = self.journal.count() + self.rng.between(1, 200);
         self.journal.wait_for(before).await;
-        let (to_slave, to_master) = self.ways(fault);
-        println!("{fault:?}, {victim:?} dies: {} acknowledged, {} late", self.journal.count(), self.journal.late());
-        self.network.set(MASTER, SLAVE, to_slave);
-        self.network.set(SLAVE, MASTER, to_master);
-        let answers = self.draws.between(6, 30);
-        self.answered(answers).await;
-        until("a packet is harmed", || async { self.network.has_harmed() }).await;
-        if to_slave == Way::CUT || to_master == Way::CUT {
-            let late = self.journal.late() + self.draws.between(1, 6);
-            self.journal.wait_for_late(late).await;
-            until("both notice the silence", || async { self.linked().await == Some((false, false)) }).await;
+        let (to_slave, to_master) = self.link_conditions(fault);
+        println!("{fault:?}, {victim:?} dies: {} acknowledged, {} late", self.journal.count(), self.journal.unconfirmed());
+        self.network.set_link(MASTER, SLAVE, to_slave);
+        self.network.set_link(SLAVE, MASTER, to_master);
+        let responses = self.rng.between(6, 30);
+        self.wait_for_responses(responses).await;
+        until("a packet is harmed", || async { self.network.has_affected_packets() }).await;
+        if to_slave == LinkCondition::BLOCKED || to_master == LinkCondition::BLOCKED {
+            let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
+            self.journal.wait_for_unconfirmed(unconfirmed).await;
+            until("both notice the silence", || async { self.ha_connection_state().await == Some((false, false)) }).await;
         }
         self.kill(victim).await?;
-        let answers = self.draws.between(1, 20);
-        self.answered(answers).await;
-        println!("  heals: {} acknowledged, {} late", self.journal.count(), self.journal.late());
-        let harmed = self.network.heal();
-        assert!(harmed > 0, "{fault:?} harmed no packet");
-        let healed = Instant::now();
-        until("the slave follows again", || async { self.linked().await == Some((true, true)) }).await;
+        let responses = self.rng.between(1, 20);
+        self.wait_for_responses(responses).await;
+        println!("  heals: {} acknowledged, {} late", self.journal.count(), self.journal.unconfirmed());
+        let affected_packets = self.network.heal();
+        assert!(affected_packets > 0, "{fault:?} harmed no packet");
+        let healed_at = Instant::now();
+        until("the slave follows again", || async { self.ha_connection_state().await == Some((true, true)) }).await;
         self.journal.wait_for(self.journal.count() + 1).await;
-        println!("  {harmed} packets harmed, SEND_OK {} ms after", healed.elapsed().as_millis());
+        println!("  {affected_packets} packets harmed, SEND_OK {} ms after", healed_at.elapsed().as_millis());
         Ok(())
     }
 
     /// From master to slave, and back.
-    fn ways(&mut self, fault: Fault) -> (Way, Way) {
-        let whole = Way::default();
+    fn link_conditions(&mut self, fault: Fault) -> (LinkCondition, LinkCondition) {
+        let healthy = LinkCondition::default();
         match fault {
-            Fault::Parted => (Way::CUT, Way::CUT),
-            Fault::SlaveHearsNothing => (Way::CUT, whole),
-            Fault::MasterHearsNothing => (whole, Way::CUT),
-            Fault::Loss => {
-                let way = Way { loss: self.draws.between(20, 40), ..whole };
-                (way, way)
+            Fault::Partitioned => (LinkCondition::BLOCKED, LinkCondition::BLOCKED),
+            Fault::MasterToSlaveBlocked => (LinkCondition::BLOCKED, healthy),
+            Fault::SlaveToMasterBlocked => (healthy, LinkCondition::BLOCKED),
+            Fault::PacketLoss => {
+                let condition = LinkCondition { loss_percent: self.rng.between(20, 40), ..healthy };
+                (condition, condition)
             }
-            Fault::Delay => {
-                let way = Way { delay: (20, self.draws.between(40, 80)), ..whole };
-                (way, way)
+            Fault::PacketDelay => {
+                let condition = LinkCondition { delay_millis: (20, self.rng.between(40, 80)), ..healthy };
+                (condition, condition)
             }
         }
     }
 
     /// Whether the master has a link to a slave, and the slave one to its master; `None` unless both answer.
-    async fn linked(&self) -> Option<(bool, bool)> {
+    async fn ha_connection_state(&self) -> Option<(bool, bool)> {
         let client = Peer::new();
         let master = client.ha_status(&self.pair.master.address[0]).await.ok()?;
         let slave = client.ha_status(&self.pair.slave.address[0]).await.ok()?;
@@ -156,26 +156,26 @@ impl Scene {
     }
 
     /// Waits for so many more answers of either kind.
-    async fn answered(&self, more: usize) {
-        let answers = || self.journal.count() + self.journal.late();
-        let wanted = answers() + more;
-        until("producers are answered", || async { answers() >= wanted }).await;
+    async fn wait_for_responses(&self, more: usize) {
+        let responses = || self.journal.count() + self.journal.unconfirmed();
+        let wanted = responses() + more;
+        until("producers are answered", || async { responses() >= wanted }).await;
     }
 
     /// kill -9, and a start while the network is still at fault.
     async fn kill(&mut self, victim: Victim) -> Outcome<()> {
         match victim {
-            Victim::Nobody => {}
+            Victim::Neither => {}
             Victim::Slave => {
                 self.pair.slave.kill()?;
-                let late = self.journal.late() + self.draws.between(1, 6);
-                self.journal.wait_for_late(late).await;
+                let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
+                self.journal.wait_for_unconfirmed(unconfirmed).await;
                 self.pair.slave.start()?;
             }
             Victim::Master => {
                 self.kill_master().await?;
                 self.pair.start_master().await?;
-                self.load = Some(Load::start(&self.pair.master.address, &self.journal, self.draws.next()));
+                self.load = Some(Load::start(&self.pair.master.address, &self.journal, self.rng.next()));
             }
         }
         Ok(())
@@ -191,12 +191,12 @@ impl Scene {
         Ok(())
     }
 
-    async fn end(mut self) -> Outcome<()> {
+    async fn finish(mut self) -> Outcome<()> {
         self.kill_master().await?;
         self.pair.start_master().await?;
-        let kept = self.journal.check(&self.pair.master.address).await?;
-        assert!(kept >= 5, "something was acknowledged before each fault");
-        self.pair.logs_become_equal().await;
+        let acknowledged = self.journal.check(&self.pair.master.address).await?;
+        assert!(acknowledged >= 5, "something was acknowledged before each fault");
+        self.pair.wait_for_equal_logs().await;
         self.journal.check(&self.pair.slave.address).await?;
         for member in [&self.pair.master, &self.pair.slave] {
             check_log(&member.log_files()?, &self.journal);

@@ -13,61 +13,61 @@ use crate::support::Outcome;
 use crate::support::process::Process;
 
 /// On a machine whose disk is nearly full the oldest messages would go, and a broker that was parted could not go on.
-pub const KEPT: &str = "cleanFileForciblyEnable = false\n";
+pub const NO_FORCED_CLEANUP: &str = "cleanFileForciblyEnable = false\n";
 /// Never a measure of speed.
-const COPIED: Duration = Duration::from_secs(300);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Where a process runs.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct NetworkHost {
     pub ip: Ipv4Addr,
     /// A process in whose network namespace it runs; `None` for that of the test.
-    pub namespace_of: Option<u32>,
+    pub namespace_pid: Option<u32>,
 }
 
-impl Place {
-    pub const LOOPBACK: Place = Place { ip: Ipv4Addr::LOCALHOST, namespace_of: None };
+impl NetworkHost {
+    pub const LOOPBACK: NetworkHost = NetworkHost { ip: Ipv4Addr::LOCALHOST, namespace_pid: None };
 }
 
 /// One of the processes.
 pub struct Member {
     /// Of its broker, as lists of brokers are expected elsewhere.
     pub address: [String; 1],
-    place: Place,
-    file: PathBuf,
-    store: PathBuf,
+    host: NetworkHost,
+    config_file: PathBuf,
+    store_dir: PathBuf,
     process: Option<Process>,
 }
 
 impl Member {
     /// A process that is configured by this text; its brokers keep their files below `folder`.
-    pub fn new(folder: &Path, name: &str, text: &str, at: (Place, u16)) -> Outcome<Member> {
-        Member::of_file(folder.join(format!("{name}.toml")), text, at)
+    pub fn new(dir: &Path, name: &str, config_text: &str, endpoint: (NetworkHost, u16)) -> Outcome<Member> {
+        Member::from_file(dir.join(format!("{name}.toml")), config_text, endpoint)
     }
 
     /// The same with a file in Java's form.
-    pub fn of_conf(folder: &Path, name: &str, text: &str, at: (Place, u16)) -> Outcome<Member> {
-        Member::of_file(folder.join(format!("{name}.conf")), text, at)
+    pub fn from_conf(dir: &Path, name: &str, config_text: &str, endpoint: (NetworkHost, u16)) -> Outcome<Member> {
+        Member::from_file(dir.join(format!("{name}.conf")), config_text, endpoint)
     }
 
-    fn of_file(file: PathBuf, text: &str, (place, port): (Place, u16)) -> Outcome<Member> {
-        fs::write(&file, text)?;
-        let address = [format!("{}:{port}", place.ip)];
-        Ok(Member { address, place, store: file.with_extension(""), file, process: None })
+    fn from_file(config_file: PathBuf, config_text: &str, (host, port): (NetworkHost, u16)) -> Outcome<Member> {
+        fs::write(&config_file, config_text)?;
+        let address = [format!("{}:{port}", host.ip)];
+        Ok(Member { address, host, store_dir: config_file.with_extension(""), config_file, process: None })
     }
 
     /// Starts it and waits until its store is open; a master that crashed may ask its slave before it serves.
     pub fn start(&mut self) -> Outcome<()> {
         let mut command = self.command(env!("CARGO_BIN_EXE_mqcontainer"));
         let level = std::env::var("FAULTS_LOG").unwrap_or_else(|_| "error".to_owned());
-        let (process, _table) = Process::begin(command.args(["--log", &level, "-c"]).arg(&self.file))?;
+        let (process, _banner) = Process::begin(command.args(["--log", &level, "-c"]).arg(&self.config_file))?;
         self.process = Some(process);
         Ok(())
     }
 
     /// Starts a class of RocketMQ with its file instead.
     pub fn start_java(&mut self, class_path: &str, class: &str) -> Outcome<()> {
-        let (mut command, home) = (self.command("java"), self.store.with_extension("home"));
+        let (mut command, home) = (self.command("java"), self.store_dir.with_extension("home"));
         command
             .args([
                 "-Xmx512m",
@@ -82,17 +82,17 @@ impl Member {
             command.arg(format!("--add-opens=java.base/{package}=ALL-UNNAMED"));
         }
         command.arg(format!("-Duser.home={}", home.display())).arg(format!("org.apache.rocketmq.{class}"));
-        self.process = Some(Process::until_it_says(command.arg("-c").arg(&self.file), "boot success")?.0);
+        self.process = Some(Process::until_it_says(command.arg("-c").arg(&self.config_file), "boot success")?.0);
         Ok(())
     }
 
     fn command(&self, program: &str) -> Command {
-        match self.place.namespace_of {
+        match self.host.namespace_pid {
             None => Command::new(program),
             // It becomes the program: a kill hits the right one.
-            Some(process) => {
+            Some(pid) => {
                 let mut command = Command::new("nsenter");
-                command.arg(format!("--net=/proc/{process}/ns/net")).arg(program);
+                command.arg(format!("--net=/proc/{pid}/ns/net")).arg(program);
                 command
             }
         }
@@ -100,7 +100,7 @@ impl Member {
 
     /// The files of its log, oldest first.
     pub fn log_files(&self) -> Outcome<Vec<Vec<u8>>> {
-        let entries = fs::read_dir(self.store.join("commitlog"))?;
+        let entries = fs::read_dir(self.store_dir.join("commitlog"))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Outcome<Vec<PathBuf>>>()?;
         paths.sort();
         paths.into_iter().map(|path| Ok(fs::read(path)?)).collect()
@@ -129,15 +129,15 @@ impl Member {
     }
 
     /// SIGCONT.
-    pub fn go_on(&self) -> Outcome<()> {
+    pub fn resume(&self) -> Outcome<()> {
         self.process.as_ref().ok_or("not running")?.signal(Signal::CONT)
     }
 }
 
 /// Waits until two logs are the same, byte for byte.
-pub async fn logs_become_equal(one: &Member, other: &Member) {
-    let deadline = Instant::now() + COPIED;
-    let [one, other] = [one, other].map(|member| member.store.join("commitlog"));
+pub async fn wait_for_equal_logs(one: &Member, other: &Member) {
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    let [one, other] = [one, other].map(|member| member.store_dir.join("commitlog"));
     while let Some(difference) = difference(&one, &other) {
         assert!(Instant::now() < deadline, "{difference}");
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -146,20 +146,20 @@ pub async fn logs_become_equal(one: &Member, other: &Member) {
 
 /// Where two commit logs differ. A file that is there on one side only was made ahead: it must be empty.
 fn difference(one: &Path, other: &Path) -> Option<String> {
-    let names = |folder: &Path| -> BTreeSet<String> {
-        let entries = fs::read_dir(folder).into_iter().flatten();
+    let file_names = |dir: &Path| -> BTreeSet<String> {
+        let entries = fs::read_dir(dir).into_iter().flatten();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
     };
-    let mut written = false;
-    for name in &names(one) | &names(other) {
-        let [mut one, mut other] = [one, other].map(|folder| fs::read(folder.join(&name)).unwrap_or_default());
+    let mut has_data = false;
+    for name in &file_names(one) | &file_names(other) {
+        let [mut one, mut other] = [one, other].map(|dir| fs::read(dir.join(&name)).unwrap_or_default());
         let length = one.len().max(other.len());
         one.resize(length, 0);
         other.resize(length, 0);
         if let Some(index) = (0..length).find(|index| one[*index] != other[*index]) {
             return Some(format!("{name} differs at {index} of {length}"));
         }
-        written |= one.iter().any(|byte| *byte != 0);
+        has_data |= one.iter().any(|byte| *byte != 0);
     }
-    (!written).then(|| "nothing is written".to_owned())
+    (!has_data).then(|| "nothing is written".to_owned())
 }

@@ -21,9 +21,9 @@ mod pair;
 
 use std::sync::Arc;
 
-use pair::{Pair, Places};
+use pair::{Pair, PairHosts};
 
-use crate::draws::Draws;
+use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::Load;
 use crate::support::Outcome;
@@ -45,28 +45,28 @@ async fn sync_flush_keeps_what_both_acknowledged() -> Outcome<()> {
 
 /// The page cache outlives the process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn async_flush_survives_the_processes() -> Outcome<()> {
+async fn async_flush_survives_process_kills() -> Outcome<()> {
     kill_under_load("ASYNC_FLUSH").await
 }
 
 async fn kill_under_load(flush: &str) -> Outcome<()> {
-    let mut draws = Draws::from_environment();
-    let mut pair = Pair::start(flush, Places::LOOPBACK, "").await?;
+    let mut rng = SeededRng::from_environment();
+    let mut pair = Pair::start(flush, PairHosts::LOOPBACK, "").await?;
     let journal = Arc::new(Journal::default());
-    let mut load = Load::start(&pair.master.address, &journal, draws.next());
-    for victim in victims(&mut draws) {
-        journal.wait_for(journal.count() + draws.between(1, 300)).await;
-        println!("{flush}: {victim:?} dies after {} acknowledgements, {} late", journal.count(), journal.late());
+    let mut load = Load::start(&pair.master.address, &journal, rng.next());
+    for victim in victims(&mut rng) {
+        journal.wait_for(journal.count() + rng.between(1, 300)).await;
+        println!("{flush}: {victim:?} dies after {} acknowledgements, {} late", journal.count(), journal.unconfirmed());
         match victim {
             Victim::Slave => {
                 pair.slave.kill()?;
-                journal.wait_for_late(journal.late() + draws.between(1, 12)).await;
+                journal.wait_for_unconfirmed(journal.unconfirmed() + rng.between(1, 12)).await;
                 pair.slave.start()?;
                 continue;
             }
             Victim::Master => pair.master.kill()?,
             Victim::Both => {
-                let slave_first = draws.between(0, 1) == 0;
+                let slave_first = rng.between(0, 1) == 0;
                 let (first, second) = pair.members(slave_first);
                 first.kill()?;
                 second.kill()?;
@@ -76,7 +76,7 @@ async fn kill_under_load(flush: &str) -> Outcome<()> {
         load.stop().await;
         journal.check(&pair.slave.address).await?;
         pair.start_master().await?;
-        load = Load::start(&pair.master.address, &journal, draws.next());
+        load = Load::start(&pair.master.address, &journal, rng.next());
     }
     let before = journal.count();
     journal.wait_for(before + 1).await;
@@ -84,19 +84,19 @@ async fn kill_under_load(flush: &str) -> Outcome<()> {
     load.stop().await;
     journal.check(&pair.slave.address).await?;
     pair.start_master().await?;
-    let kept = journal.check(&pair.master.address).await?;
-    assert!(kept > before, "the last round acknowledged something");
-    pair.logs_become_equal().await;
+    let acknowledged = journal.check(&pair.master.address).await?;
+    assert!(acknowledged > before, "the last round acknowledged something");
+    pair.wait_for_equal_logs().await;
     journal.check(&pair.slave.address).await?;
     pair.stop()
 }
 
 /// All of [`VICTIMS`] in an order of their own.
-fn victims(draws: &mut Draws) -> Vec<Victim> {
+fn victims(rng: &mut SeededRng) -> Vec<Victim> {
     let mut victims: Vec<Victim> =
         VICTIMS.into_iter().flat_map(|(victim, times)| std::iter::repeat_n(victim, times)).collect();
     for last in (1..victims.len()).rev() {
-        victims.swap(last, draws.between(0, last));
+        victims.swap(last, rng.between(0, last));
     }
     victims
 }

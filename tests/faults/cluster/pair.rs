@@ -4,71 +4,71 @@ use bytes::Bytes;
 use mqcontainer::protocol::codes::response;
 use tempfile::TempDir;
 
-use crate::cluster::member::{self, Member, Place};
+use crate::cluster::member::{self, Member, NetworkHost};
 use crate::load;
 use crate::support::{Outcome, PATIENT, Peer, broker_table, free_port, send_command, until};
 
 /// Where each of a pair's processes runs.
 #[derive(Clone, Copy)]
-pub struct Places {
-    pub names: Place,
-    pub master: Place,
-    pub slave: Place,
+pub struct PairHosts {
+    pub name_server: NetworkHost,
+    pub master: NetworkHost,
+    pub slave: NetworkHost,
 }
 
-impl Places {
-    pub const LOOPBACK: Places = Places { names: Place::LOOPBACK, master: Place::LOOPBACK, slave: Place::LOOPBACK };
+impl PairHosts {
+    pub const LOOPBACK: PairHosts = PairHosts { name_server: NetworkHost::LOOPBACK, master: NetworkHost::LOOPBACK, slave: NetworkHost::LOOPBACK };
 }
 
 pub struct Pair {
     pub master: Member,
     pub slave: Member,
-    names: Member,
-    _folder: TempDir,
+    name_server: Member,
+    _dir: TempDir,
 }
 
 impl Pair {
     /// Starts the three, with small segments so that files roll, and makes the topics of the load known to both brokers.
     /// `more` lines go to both.
-    pub async fn start(flush: &str, places: Places, more: &str) -> Outcome<Pair> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path();
+    pub async fn start(flush: &str, hosts: PairHosts, extra_settings: &str) -> Outcome<Pair> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path();
         let (namesrv, master, slave) = (free_port(), free_port(), free_port());
-        let container = |place: Place| {
+        let container = |host: NetworkHost| {
             format!(
                 "[container]\nlistenPort = {}\nbindAddress = \"{}\"\nnamesrvAddr = \"{}:{namesrv}\"\n",
                 free_port(),
-                place.ip,
-                places.names.ip
+                host.ip,
+                hosts.name_server.ip
             )
         };
-        let kv = path.join("kvConfig.json");
-        let names = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n", kv.display());
-        let broker = |place: Place, port, name: &str, role: &str| {
+        let kv_config = path.join("kvConfig.json");
+        let namesrv_config = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n", kv_config.display());
+        let broker = |host: NetworkHost, port, name: &str, role: &str| {
             format!(
                 "{}{}{role}brokerIP1 = \"{ip}\"\nbrokerIP2 = \"{ip}\"\nstorePathRootDir = \"{}\"\n\
                  flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\n{kept}totalReplicas = 2\n\
-                 inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{PATIENT}{more}",
-                container(place),
+                 inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{PATIENT}{extra_settings}",
+                container(host),
                 broker_table("a", port),
                 path.join(name).display(),
-                kept = member::KEPT,
-                ip = place.ip,
+                kept = member::NO_FORCED_CLEANUP,
+                ip = host.ip,
             )
         };
-        let as_slave = "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n";
-        let texts = [
-            container(places.names) + &names,
-            broker(places.master, master, "master", "brokerRole = \"SYNC_MASTER\"\n"),
-            broker(places.slave, slave, "slave", as_slave),
+        let slave_settings = "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n";
+        let configs = [
+            container(hosts.name_server) + &namesrv_config,
+            broker(hosts.master, master, "master", "brokerRole = \"SYNC_MASTER\"\n"),
+            broker(hosts.slave, slave, "slave", slave_settings),
         ];
         let mut pair = Pair {
-            names: Member::new(path, "names", &texts[0], (places.names, namesrv))?,
-            master: Member::new(path, "master", &texts[1], (places.master, master))?,
-            slave: Member::new(path, "slave", &texts[2], (places.slave, slave))?,
-            _folder: folder,
+            name_server: Member::new(path, "names", &configs[0], (hosts.name_server, namesrv))?,
+            master: Member::new(path, "master", &configs[1], (hosts.master, master))?,
+            slave: Member::new(path, "slave", &configs[2], (hosts.slave, slave))?,
+            _dir: dir,
         };
-        pair.names.start()?;
+        pair.name_server.start()?;
         pair.master.start()?;
         pair.slave.start()?;
         pair.create_topics().await?;
@@ -81,7 +81,7 @@ impl Pair {
         for topic in (0..load::TOPICS).map(load::topic) {
             load::create_topic(&client, &self.master.address[0], &topic, queues).await?;
             until(&format!("the slave knows {topic}"), || async {
-                load::queues_of(&client, &self.slave.address[0], &topic).await.is_ok_and(|known| known == queues)
+                load::queue_count(&client, &self.slave.address[0], &topic).await.is_ok_and(|known| known == queues)
             })
             .await;
         }
@@ -96,8 +96,8 @@ impl Pair {
             // No two messages are the same: the log is searched for those that are.
             let body = format!("{:?}", std::time::SystemTime::now());
             let probe = send_command("probe", None, Bytes::from(body));
-            let answer = client.ask(address, probe).await;
-            answer.is_ok_and(|answer| matches!(answer.code, response::SUCCESS | response::FLUSH_SLAVE_TIMEOUT))
+            let response = client.ask(address, probe).await;
+            response.is_ok_and(|response| matches!(response.code, response::SUCCESS | response::FLUSH_SLAVE_TIMEOUT))
         })
         .await;
         Ok(())
@@ -109,14 +109,14 @@ impl Pair {
     }
 
     /// Waits until the slave's log is the master's, byte for byte.
-    pub async fn logs_become_equal(&self) {
-        member::logs_become_equal(&self.master, &self.slave).await;
+    pub async fn wait_for_equal_logs(&self) {
+        member::wait_for_equal_logs(&self.master, &self.slave).await;
     }
 
     /// Stops all in order.
     pub fn stop(mut self) -> Outcome<()> {
         self.slave.stop()?;
         self.master.stop()?;
-        self.names.stop()
+        self.name_server.stop()
     }
 }

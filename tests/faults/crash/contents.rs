@@ -10,7 +10,7 @@ use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 
-use crate::draws::Draws;
+use crate::draws::SeededRng;
 use crate::load::create_topic;
 use crate::support::process::Process;
 use crate::support::{
@@ -21,90 +21,90 @@ use crate::support::{
 /// Messages to each of the two.
 const MESSAGES: usize = 60;
 /// Names that mean something to somebody, and values that look like those of a broker.
-const NAMES: [&str; 8] = ["__CRC32#", "KEYS", "TAGS", "UNIQ_KEY", "WAIT", "INNER_NUM", "MULTI_DISPATCH", "a"];
-const VALUES: [&str; 6] = ["", "1", "0000000000", "4294967295", "-1", "%LMQ%x,%LMQ%y"];
+const PROPERTY_NAMES: [&str; 8] = ["__CRC32#", "KEYS", "TAGS", "UNIQ_KEY", "WAIT", "INNER_NUM", "MULTI_DISPATCH", "a"];
+const PROPERTY_VALUES: [&str; 6] = ["", "1", "0000000000", "4294967295", "-1", "%LMQ%x,%LMQ%y"];
 
 /// What a producer sends.
 #[derive(Clone)]
-struct Sent {
+struct TestMessage {
     properties: String,
     body: Bytes,
 }
 
-impl Sent {
-    fn draw(draws: &mut Draws) -> Sent {
+impl TestMessage {
+    fn random(rng: &mut SeededRng) -> TestMessage {
         let mut properties = String::new();
-        for _ in 0..draws.between(0, 5) {
+        for _ in 0..rng.between(0, 5) {
             let name =
-                if draws.between(0, 1) == 0 { NAMES[draws.between(0, 7)].to_owned() } else { text(draws, 1, 20) };
-            let value = match draws.between(0, 3) {
-                0 => VALUES[draws.between(0, 5)].to_owned(),
-                1 => "\0".repeat(draws.between(1, 3000)),
-                _ => text(draws, 0, 600),
+                if rng.between(0, 1) == 0 { PROPERTY_NAMES[rng.between(0, 7)].to_owned() } else { random_text(rng, 1, 20) };
+            let value = match rng.between(0, 3) {
+                0 => PROPERTY_VALUES[rng.between(0, 5)].to_owned(),
+                1 => "\0".repeat(rng.between(1, 3000)),
+                _ => random_text(rng, 0, 600),
             };
             properties.push_str(&format!("{name}\u{1}{value}\u{2}"));
         }
-        let len = [draws.between(1, 50), draws.between(1, 9000)][draws.between(0, 1)];
-        let body = match draws.between(0, 3) {
+        let len = [rng.between(1, 50), rng.between(1, 9000)][rng.between(0, 1)];
+        let body = match rng.between(0, 3) {
             0 => vec![0; len],
-            _ => (0..len).map(|_| draws.next() as u8).collect(),
+            _ => (0..len).map(|_| rng.next() as u8).collect(),
         };
-        Sent { properties, body: body.into() }
+        TestMessage { properties, body: body.into() }
     }
 
-    fn is(&self, record: &RecordView<'_>) -> bool {
+    fn matches(&self, record: &RecordView<'_>) -> bool {
         record.body == self.body && record.properties.starts_with(self.properties.as_bytes())
     }
 }
 
 /// Any characters but the two that separate properties.
-fn text(draws: &mut Draws, low: usize, high: usize) -> String {
-    let character = |draws: &mut Draws| match draws.between(0, 3) {
-        0 => char::from_u32(draws.next() as u32 % 0x11_0000).unwrap_or('\u{FFFD}'),
-        1 => char::from(draws.between(0, 31) as u8),
-        _ => char::from(draws.between(32, 126) as u8),
+fn random_text(rng: &mut SeededRng, low: usize, high: usize) -> String {
+    let character = |rng: &mut SeededRng| match rng.between(0, 3) {
+        0 => char::from_u32(rng.next() as u32 % 0x11_0000).unwrap_or('\u{FFFD}'),
+        1 => char::from(rng.between(0, 31) as u8),
+        _ => char::from(rng.between(32, 126) as u8),
     };
-    let characters = (0..draws.between(low, high)).map(|_| character(draws));
+    let characters = (0..rng.between(low, high)).map(|_| character(rng));
     characters.filter(|character| !matches!(character, '\u{1}' | '\u{2}')).collect()
 }
 
 /// A topic's name: a folder has it too.
-fn name(draws: &mut Draws) -> String {
+fn random_topic_name(rng: &mut SeededRng) -> String {
     const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-%|";
-    (0..draws.between(1, 127)).map(|_| char::from(LETTERS[draws.between(0, LETTERS.len() - 1)])).collect()
+    (0..rng.between(1, 127)).map(|_| char::from(LETTERS[rng.between(0, LETTERS.len() - 1)])).collect()
 }
 
 /// Sends to whoever takes it, and adds it to `sent` as often as it was stored. After a standstill of the machine a group has no leader for a
 /// moment, and the one it had may have stored what it refused.
-async fn send(peer: &Peer, brokers: &[String], topic: &str, message: Sent, sent: &mut Vec<Sent>) -> Outcome<()> {
-    let (began, mut refused) = (Instant::now(), 0);
+async fn send(peer: &Peer, brokers: &[String], topic: &str, message: TestMessage, sent: &mut Vec<TestMessage>) -> Outcome<()> {
+    let (started, mut refused) = (Instant::now(), 0);
     loop {
-        let mut refusals = Vec::new();
+        let mut errors = Vec::new();
         for broker in brokers {
             match peer.call(broker, send_command(topic, Some(&message.properties), message.body.clone())).await {
-                Ok(answer) => {
-                    let at = usize::try_from(SendResponse::decode(&answer.ext)?.queue_offset.0)?;
+                Ok(response) => {
+                    let offset = usize::try_from(SendResponse::decode(&response.ext)?.queue_offset.0)?;
                     let expected = sent.len()..=sent.len() + refused;
-                    assert!(expected.contains(&at), "{:?} is at {at}, not in {expected:?}", message.properties);
-                    sent.resize(at + 1, message);
+                    assert!(expected.contains(&offset), "{:?} is at {offset}, not in {expected:?}", message.properties);
+                    sent.resize(offset + 1, message);
                     return Ok(());
                 }
-                Err(refusal) => refusals.push(refusal.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
             refused += 1;
         }
-        let may_elect = brokers.len() > 1 && began.elapsed() < DEADLINE;
-        assert!(may_elect, "{:?} is refused: {refusals:?}", message.properties);
+        let may_elect = brokers.len() > 1 && started.elapsed() < DEADLINE;
+        assert!(may_elect, "{:?} is refused: {errors:?}", message.properties);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// The records of queue 0, as they lie in the log.
-async fn stored(peer: &Peer, broker: &str, topic: &str) -> Outcome<Vec<Bytes>> {
+async fn pull_records(peer: &Peer, broker: &str, topic: &str) -> Outcome<Vec<Bytes>> {
     let mut all = Vec::new();
     loop {
-        let answer = peer.ask(broker, pull_command(topic, QueueOffset(all.len() as i64))).await?;
-        let body = answer.body.to_bytes();
+        let response = peer.ask(broker, pull_command(topic, QueueOffset(all.len() as i64))).await?;
+        let body = response.body.to_bytes();
         let before = all.len();
         for record in records(&body, BodyCrc::Check) {
             all.push(body.slice_ref(record?.bytes));
@@ -116,13 +116,13 @@ async fn stored(peer: &Peer, broker: &str, topic: &str) -> Outcome<Vec<Bytes>> {
 }
 
 /// Waits until one of the brokers has all messages, and they are those that were sent.
-async fn until_there(peer: &Peer, brokers: &[String], topic: &str, sent: &[Sent]) -> Vec<Bytes> {
+async fn wait_for_messages(peer: &Peer, brokers: &[String], topic: &str, sent: &[TestMessage]) -> Vec<Bytes> {
     let found = std::cell::RefCell::new(Vec::new());
     until("all messages are there", || async {
         for broker in brokers {
-            let there = stored(peer, broker, topic).await.unwrap_or_default();
-            if there.len() == sent.len() {
-                found.replace(there);
+            let pulled = pull_records(peer, broker, topic).await.unwrap_or_default();
+            if pulled.len() == sent.len() {
+                found.replace(pulled);
                 return true;
             }
         }
@@ -130,44 +130,44 @@ async fn until_there(peer: &Peer, brokers: &[String], topic: &str, sent: &[Sent]
     })
     .await;
     let found = found.into_inner();
-    for (number, (record, sent)) in found.iter().zip(sent).enumerate() {
+    for (index, (record, sent)) in found.iter().zip(sent).enumerate() {
         let record = RecordView::parse(record, BodyCrc::Check).unwrap();
-        assert!(sent.is(&record), "message {number} of {topic}: {:?} became {record:?}", sent.properties);
+        assert!(sent.matches(&record), "message {index} of {topic}: {:?} became {record:?}", sent.properties);
     }
     found
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
-    let mut draws = Draws::from_environment();
-    let folder = tempfile::tempdir()?;
+async fn message_contents_survive_replication_and_kill() -> Outcome<()> {
+    let mut rng = SeededRng::from_environment();
+    let dir = tempfile::tempdir()?;
     let ports: Vec<u16> = (0..5).map(|_| free_port()).collect();
     let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let store = |name: &str| format!("storePathRootDir = \"{}\"\n", folder.path().join(name).display());
+    let store = |name: &str| format!("storePathRootDir = \"{}\"\n", dir.path().join(name).display());
     let pair = broker_table("pair", ports[0])
         + &store("master")
         + &broker_table("pair", ports[1])
         + "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n"
         + &store("slave");
-    let tables = pair + &member_tables("group", &ports[2..], folder.path()).concat();
-    let file = folder.path().join("container.toml");
+    let tables = pair + &member_tables("group", &ports[2..], dir.path()).concat();
+    let file = dir.path().join("container.toml");
     let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let text = configuration(folder.path(), free_port(), free_port(), &tables);
-    std::fs::write(&file, text.replace("127.0.0.1:0", &http.to_string()))?;
-    let program = async || {
+    let config = configuration(dir.path(), free_port(), free_port(), &tables);
+    std::fs::write(&file, config.replace("127.0.0.1:0", &http.to_string()))?;
+    let start_program = async || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        let (process, _table) =
-            Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(folder.path()))?;
+        let (process, _banner) =
+            Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
         // The table waits only a few seconds for an election.
         until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;
         Outcome::Ok(process)
     };
 
-    let running = program().await?;
+    let running = start_program().await?;
     let peer = Peer::new();
-    let mut kept = Vec::new();
+    let mut written = Vec::new();
     for brokers in [&addresses[..1], &addresses[2..]] {
-        let topic = name(&mut draws);
+        let topic = random_topic_name(&mut rng);
         until("somebody takes the topic", || async {
             for broker in brokers {
                 if create_topic(&peer, broker, &topic, 1).await.is_ok() {
@@ -179,34 +179,34 @@ async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
         .await;
         let mut sent = Vec::new();
         for _ in 0..MESSAGES {
-            send(&peer, brokers, &topic, Sent::draw(&mut draws), &mut sent).await?;
+            send(&peer, brokers, &topic, TestMessage::random(&mut rng), &mut sent).await?;
         }
-        let records = until_there(&peer, brokers, &topic, &sent).await;
-        kept.push((brokers, topic, sent, records));
+        let records = wait_for_messages(&peer, brokers, &topic, &sent).await;
+        written.push((brokers, topic, sent, records));
     }
-    let (_, topic, sent, records) = &kept[0];
-    assert_eq!(&until_there(&peer, &addresses[1..2], topic, sent).await, records, "the slave has the same bytes");
+    let (_, topic, sent, records) = &written[0];
+    assert_eq!(&wait_for_messages(&peer, &addresses[1..2], topic, sent).await, records, "the slave has the same bytes");
     let log = |port: &u16| -> PathBuf {
         let member = ports[2..].iter().position(|other| other == port).unwrap_or(0);
-        folder.path().join(format!("group-{member}/commitlog/{:020}", 0))
+        dir.path().join(format!("group-{member}/commitlog/{:020}", 0))
     };
     until("each member of the group has the same bytes", || async {
         ports[2..].iter().all(|port| {
             let log = std::fs::read(log(port)).unwrap_or_default();
-            kept[1].3.iter().all(|record| {
-                let at = RecordView::parse(record, BodyCrc::Trust).map_or(0, |view| view.physical_offset.0 as usize);
-                log.get(at..at + record.len()) == Some(&record[..])
+            written[1].3.iter().all(|record| {
+                let position = RecordView::parse(record, BodyCrc::Trust).map_or(0, |view| view.physical_offset.0 as usize);
+                log.get(position..position + record.len()) == Some(&record[..])
             })
         })
     })
     .await;
 
     running.kill()?;
-    let running = program().await?;
+    let running = start_program().await?;
     let peer = Peer::new();
-    for (brokers, topic, sent, records) in &kept {
-        assert_eq!(&until_there(&peer, brokers, topic, sent).await, records, "after a kill");
+    for (brokers, topic, sent, records) in &written {
+        assert_eq!(&wait_for_messages(&peer, brokers, topic, sent).await, records, "after a kill");
     }
-    assert_eq!(&until_there(&peer, &addresses[1..2], topic, sent).await, records, "the slave after a kill");
+    assert_eq!(&wait_for_messages(&peer, &addresses[1..2], topic, sent).await, records, "the slave after a kill");
     running.stop()
 }

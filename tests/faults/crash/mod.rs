@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use program::Program;
 
-use crate::draws::Draws;
+use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::{self, Load};
 use crate::support::{Outcome, Peer};
@@ -24,41 +24,41 @@ use crate::support::{Outcome, Peer};
 const KILLS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sync_flush_keeps_what_it_acknowledged() -> Outcome<()> {
+async fn sync_flush_keeps_acknowledged_messages() -> Outcome<()> {
     kill_under_load("SYNC_FLUSH", KILLS).await
 }
 
 /// The page cache outlives the process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn async_flush_survives_the_process() -> Outcome<()> {
+async fn async_flush_survives_process_kill() -> Outcome<()> {
     kill_under_load("ASYNC_FLUSH", KILLS).await
 }
 
 async fn kill_under_load(flush: &str, kills: usize) -> Outcome<()> {
-    let mut draws = Draws::from_environment();
+    let mut rng = SeededRng::from_environment();
     let mut program = Program::new(flush)?;
     let journal = Arc::new(Journal::default());
-    let mut kept = 0;
+    let mut acknowledged = 0;
     for _ in 0..kills {
         program.start()?;
-        kept = journal.check(&program.brokers).await?;
-        let load = Load::start(&program.brokers, &journal, draws.next());
-        journal.wait_for(kept + draws.between(1, 400)).await;
+        acknowledged = journal.check(&program.brokers).await?;
+        let load = Load::start(&program.brokers, &journal, rng.next());
+        journal.wait_for(acknowledged + rng.between(1, 400)).await;
         program.kill()?;
         load.stop().await;
     }
     program.start()?;
-    let at_the_end = journal.check(&program.brokers).await?;
-    assert!(at_the_end > kept, "the last round acknowledged something");
-    assert!(at_the_end >= kills, "every round acknowledged something");
-    assert_eq!(journal.late(), 0, "a master without slaves waits for none");
+    let final_count = journal.check(&program.brokers).await?;
+    assert!(final_count > acknowledged, "the last round acknowledged something");
+    assert!(final_count >= kills, "every round acknowledged something");
+    assert_eq!(journal.unconfirmed(), 0, "a master without slaves waits for none");
     program.stop()
 }
 
 /// A topic that an administrator was told exists, and a delayed message that a producer was told is stored, outlive a kill
 /// that follows at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_and_delayed_messages_survive() -> Outcome<()> {
+async fn topics_and_delayed_messages_survive_kill() -> Outcome<()> {
     let mut program = Program::new("SYNC_FLUSH")?;
     for round in 0..3 {
         program.start()?;
@@ -70,7 +70,7 @@ async fn topics_and_delayed_messages_survive() -> Outcome<()> {
         let client = Peer::new();
         for earlier in 0..=round {
             let topic = format!("created-{earlier}");
-            assert_eq!(load::queues_of(&client, &program.brokers[0], &topic).await?, 3, "{topic}");
+            assert_eq!(load::queue_count(&client, &program.brokers[0], &topic).await?, 3, "{topic}");
             let bodies = client.pull_all(&program.brokers[0], &topic, 1).await?;
             assert!(bodies.iter().all(|body| *body == format!("late-{earlier}")), "{topic}: {bodies:?}");
         }

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
 
 pub struct Program {
-    folder: TempDir,
-    file: PathBuf,
+    dir: TempDir,
+    config_file: PathBuf,
     running: Option<Child>,
     /// Addresses of its brokers.
     pub brokers: Vec<String>,
@@ -19,42 +19,42 @@ pub struct Program {
 impl Program {
     /// Two brokers with small segments, so that files roll and recovery has several to read.
     pub fn new(flush: &str) -> Outcome<Program> {
-        let folder = tempfile::tempdir()?;
-        let file = folder.path().join("container.toml");
+        let dir = tempfile::tempdir()?;
+        let config_file = dir.path().join("container.toml");
         let ports = [free_port(), free_port()];
-        let table = |(number, port): (usize, &u16)| {
-            let table = broker_table(&format!("b{number}"), *port);
+        let table = |(index, port): (usize, &u16)| {
+            let table = broker_table(&format!("b{index}"), *port);
             format!(
                 "{table}flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\nmessageDelayLevel = \"1s 2s\"\n\
                  cleanFileForciblyEnable = false\nsyncFlushTimeout = \"1h\"\n{PATIENT}"
             )
         };
         let tables: String = ports.iter().enumerate().map(table).collect();
-        let text = configuration(folder.path(), free_port(), free_port(), &tables);
+        let text = configuration(dir.path(), free_port(), free_port(), &tables);
         // The common configuration names a size under [defaults] too; a broker's own wins.
-        std::fs::write(&file, text)?;
+        std::fs::write(&config_file, text)?;
         let brokers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        Ok(Program { folder, file, running: None, brokers })
+        Ok(Program { dir, config_file, running: None, brokers })
     }
 
     /// Starts it and waits until its brokers serve.
     pub fn start(&mut self) -> Outcome<()> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(["--log", "error", "-c"])
-            .arg(&self.file)
-            .current_dir(self.folder.path())
+            .arg(&self.config_file)
+            .current_dir(self.dir.path())
             .stdout(Stdio::piped())
             .spawn()?;
         let mut lines = BufReader::new(child.stdout.take().ok_or("no stdout")?);
         self.running = Some(child);
-        let mut table = String::new();
-        while lines.read_line(&mut table)? > 0 {
-            if table.lines().last().is_some_and(|line| line.contains(" brokers serve after ")) {
-                assert!(table.contains("2 of 2 brokers serve"), "{table}");
+        let mut banner = String::new();
+        while lines.read_line(&mut banner)? > 0 {
+            if banner.lines().last().is_some_and(|line| line.contains(" brokers serve after ")) {
+                assert!(banner.contains("2 of 2 brokers serve"), "{banner}");
                 return Ok(());
             }
         }
-        Err(format!("the program ended before its brokers served:\n{table}").into())
+        Err(format!("the program ended before its brokers served:\n{banner}").into())
     }
 
     /// SIGKILL: nothing is flushed, nothing is said.

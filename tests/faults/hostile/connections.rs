@@ -17,7 +17,7 @@ use crate::hostile::program::Program;
 use crate::support::{DEADLINE, Outcome, Peer, skip};
 
 /// Frames that are begun and not finished.
-const HALF_FRAMES: usize = 200;
+const PARTIAL_FRAMES: usize = 200;
 
 /// Connections on which nothing is ever said.
 const IDLE_CONNECTIONS: usize = 3_000;
@@ -26,7 +26,7 @@ const IDLE_CONNECTIONS: usize = 3_000;
 const OTHER_FILES: u64 = 500;
 
 /// Clients that read no answer, and what each of them asks for: far more bytes than the program may hold.
-const NEVER_READING: usize = 8;
+const NON_READING_CLIENTS: usize = 8;
 const PULLS: usize = 3_000;
 
 fn with_length(length: u32, rest: &[u8]) -> Vec<u8> {
@@ -53,7 +53,7 @@ fn noise(seed: u32, length: usize) -> Vec<u8> {
     [0x7f].into_iter().chain((0..length).map(step)).collect()
 }
 
-fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
+fn malformed_inputs() -> Vec<(&'static str, Vec<u8>)> {
     let fields: String = (0..2_000).map(|number| format!("\"f{number}\":\"\",")).collect();
     vec![
         ("TLS ClientHello", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec()),
@@ -82,11 +82,11 @@ fn nonsense() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Every kind of nonsense on every port; each closes its connection. Returns how many were closed.
-pub async fn nonsense_is_closed(program: &Program) -> Outcome<usize> {
-    let fast = Program::fast(&program.open)?;
+pub async fn check_malformed_input_closes(program: &Program) -> Outcome<usize> {
+    let fast_address = Program::fast_address(&program.default_broker)?;
     let mut count = 0;
-    for port in [&program.open, &fast, &program.admin, &program.namesrv] {
-        for (name, bytes) in nonsense() {
+    for port in [&program.default_broker, &fast_address, &program.admin, &program.namesrv] {
+        for (name, bytes) in malformed_inputs() {
             let mut stream = TcpStream::connect(port).await?;
             // It may close before all is written.
             let _ = stream.write_all(&bytes).await;
@@ -119,11 +119,11 @@ fn send_frame(body: usize) -> Bytes {
 
 /// Frames of 2 MiB of which every other connection sends all but one byte, together more than may be held, and the others
 /// only the beginning.
-pub async fn half_frames(program: &Program) -> Outcome<Vec<TcpStream>> {
+pub async fn partial_frames(program: &Program) -> Outcome<Vec<TcpStream>> {
     let bytes = send_frame(2 << 20);
     let mut streams = Vec::new();
-    for number in 0..HALF_FRAMES {
-        let mut stream = TcpStream::connect(&program.open).await?;
+    for number in 0..PARTIAL_FRAMES {
+        let mut stream = TcpStream::connect(&program.default_broker).await?;
         let end = if number % 2 == 0 { bytes.len() - 1 } else { 100 };
         // What does not fit waits in this process: the program reads no more of it than its limit allows.
         let written = tokio::time::timeout(Duration::from_millis(20), stream.write_all(&bytes[..end])).await;
@@ -136,8 +136,8 @@ pub async fn half_frames(program: &Program) -> Outcome<Vec<TcpStream>> {
 }
 
 /// A frame that arrives byte by byte, so that its connection is never quiet; ends when it is closed.
-pub async fn drip(program: &Program) -> Outcome<()> {
-    let mut stream = TcpStream::connect(&program.open).await?;
+pub async fn drip_frame(program: &Program) -> Outcome<()> {
+    let mut stream = TcpStream::connect(&program.default_broker).await?;
     let bytes = send_frame(1 << 20);
     let dripping = async {
         for byte in &bytes {
@@ -163,7 +163,7 @@ pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream
         limit.current = Some(needed);
         rustix::process::setrlimit(rustix::process::Resource::Nofile, limit)?;
     }
-    let ports = [&program.open, &program.strict, &program.mute, &program.admin, &program.namesrv];
+    let ports = [&program.default_broker, &program.read_only_broker, &program.write_only_broker, &program.admin, &program.namesrv];
     let mut streams = Vec::new();
     for port in ports.iter().cycle().take(IDLE_CONNECTIONS) {
         streams.push(TcpStream::connect(port).await?);
@@ -172,32 +172,32 @@ pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream
 }
 
 /// Waits until every one of these connections was closed by the program.
-pub async fn all_closed(what: &str, streams: Vec<TcpStream>) {
+pub async fn wait_until_all_closed(description: &str, streams: Vec<TcpStream>) {
     let closing = async {
         for mut stream in streams {
-            assert!(is_closed(&mut stream).await, "{what}: an answer to nothing");
+            assert!(is_closed(&mut stream).await, "{description}: an answer to nothing");
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, closing).await.is_ok(), "{what}: still open");
+    assert!(tokio::time::timeout(DEADLINE, closing).await.is_ok(), "{description}: still open");
 }
 
 /// Messages that make every pull an answer of 256 KiB.
-pub async fn fill(program: &Program) -> Outcome<()> {
+pub async fn send_large_messages(program: &Program) -> Outcome<()> {
     let peer = Peer::new();
     let body = "b".repeat(60_000);
     for _ in 0..16 {
-        peer.send(&program.open, "Big", &body).await?;
+        peer.send(&program.default_broker, "Big", &body).await?;
     }
     // They can be read a moment after they were sent.
-    assert!(!peer.pull_all(&program.open, "Big", 16).await?.is_empty());
+    assert!(!peer.pull_all(&program.default_broker, "Big", 16).await?.is_empty());
     Ok(())
 }
 
 /// Connections that ask for gigabytes and read none of them.
-pub async fn never_read(program: &Program) -> Outcome<Vec<TcpStream>> {
+pub async fn non_reading_connections(program: &Program) -> Outcome<Vec<TcpStream>> {
     let mut streams = Vec::new();
-    for _ in 0..NEVER_READING {
-        let mut stream = TcpStream::connect(&program.open).await?;
+    for _ in 0..NON_READING_CLIENTS {
+        let mut stream = TcpStream::connect(&program.default_broker).await?;
         for opaque in 0..PULLS {
             // The program stops reading, or closes, long before the last one.
             let pull = big_pull(opaque);

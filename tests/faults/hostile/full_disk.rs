@@ -6,17 +6,17 @@ use std::process::Command;
 
 use mqcontainer::protocol::ids::QueueOffset;
 
-use crate::hostile::pipes::flood;
-use crate::hostile::small::Small;
+use crate::hostile::pipes::flood_log;
+use crate::hostile::small::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, PATIENT, Peer, get, until};
 use crate::{disk, world};
 
 const TOPIC: &str = "T";
 /// Messages that consumers read again and again: as many as one answer holds.
-const READ: usize = 32;
+const READ_MESSAGES: usize = 32;
 /// Messages of [`BODY_BYTES`] that are sent between two floods of the log, so that both have their part in filling the disk.
-const SENT: usize = 40;
+const SENDS_PER_ROUND: usize = 40;
 const BODY_BYTES: usize = 64 << 10;
 
 /// All that is there stays: what consumers read is the oldest.
@@ -24,19 +24,19 @@ const DEFAULTS: &str = "cleanFileForciblyEnable = false\ncleanResourceInterval =
 
 #[test]
 fn log_and_data_fill_one_disk() -> Outcome<()> {
-    world::of_its_own("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
+    world::run_isolated("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(fill_and_make_room())
+        runtime.block_on(fill_disk_then_free_space())
     })
 }
 
 #[tokio::test]
-async fn a_log_that_is_deleted_gives_its_space_back_although_nothing_is_logged() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let log = folder.path().canonicalize()?.join("mq.log");
-    let small = Small::new(&format!("file = {log:?}\n"), "")?;
-    let process = Process::start(&mut small.command("", "error"))?;
+async fn deleted_log_file_is_closed_even_when_nothing_is_logged() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let log = dir.path().canonicalize()?.join("mq.log");
+    let setup = SmallContainer::new(&format!("file = {log:?}\n"), "")?;
+    let process = Process::start(&mut setup.command("", "error"))?;
     let is_open = || {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.pid())).into_iter().flatten().flatten();
         descriptors.flat_map(|entry| std::fs::read_link(entry.path())).any(|file| file.parent() == log.parent())
@@ -47,31 +47,31 @@ async fn a_log_that_is_deleted_gives_its_space_back_although_nothing_is_logged()
     process.stop()
 }
 
-async fn fill_and_make_room() -> Outcome<()> {
-    let small = on_a_disk_of_its_own()?;
-    let process = Process::start(&mut small.command("", "debug"))?;
-    let (peer, broker) = (Peer::new(), &small.brokers[0]);
-    let oldest: Vec<String> = (0..READ).map(|number| number.to_string()).collect();
+async fn fill_disk_then_free_space() -> Outcome<()> {
+    let setup = setup_on_tmpfs()?;
+    let process = Process::start(&mut setup.command("", "debug"))?;
+    let (peer, broker) = (Peer::new(), &setup.brokers[0]);
+    let oldest: Vec<String> = (0..READ_MESSAGES).map(|number| number.to_string()).collect();
     for body in &oldest {
         peer.send(broker, TOPIC, body).await?;
     }
     let rounds = Cell::new(0);
-    let story = async {
-        let (accepted, refused) = fill(&small, &peer).await?;
-        assert!(refused.contains("disk"), "{refused}");
+    let scenario = async {
+        let (accepted, last_error) = fill_disk(&setup, &peer).await?;
+        assert!(last_error.contains("disk"), "{last_error}");
         let before = rounds.get();
         until("consumers read on", || async { rounds.get() > before + 100 }).await;
-        assert_eq!(get(small.http, "/livez").await?.0, 200);
+        assert_eq!(get(setup.http, "/livez").await?.0, 200);
 
         // In case a page has come free, and the log has said there what it lacked.
-        flood(&small).await?;
-        std::fs::remove_file(small.file("logs/mq.log"))?;
+        flood_log(&setup).await?;
+        std::fs::remove_file(setup.file("logs/mq.log"))?;
         until("messages are taken again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;
         until("the log says what it lacks", || async {
-            small.read("logs/mq.log").is_ok_and(|log| log.contains("lines are missing here"))
+            setup.read("logs/mq.log").is_ok_and(|log| log.contains("lines are missing here"))
         })
         .await;
-        let end = QueueOffset(i64::try_from(READ + accepted)?);
+        let end = QueueOffset(i64::try_from(READ_MESSAGES + accepted)?);
         until("it follows what was accepted", || async {
             peer.pull(broker, TOPIC, end).await.is_ok_and(|read| read == ["after"])
         })
@@ -79,34 +79,34 @@ async fn fill_and_make_room() -> Outcome<()> {
         Outcome::Ok(())
     };
     tokio::select! {
-        never = read_on(broker, &oldest, &rounds) => match never? {},
-        told = story => told?,
+        never = keep_reading(broker, &oldest, &rounds) => match never? {},
+        told = scenario => told?,
     }
     process.stop()
 }
 
 /// Its configuration, its log and its stores are there, and nothing else.
-fn on_a_disk_of_its_own() -> Outcome<Small> {
-    let small = Small::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, PATIENT].concat())?;
-    let text = small.read("container.toml")?.replace("FOLDER", &small.file("").display().to_string());
-    disk::mount(&small.file(""), "100m")?;
-    std::fs::write(small.file("container.toml"), text)?;
-    Ok(small)
+fn setup_on_tmpfs() -> Outcome<SmallContainer> {
+    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, PATIENT].concat())?;
+    let text = setup.read("container.toml")?.replace("FOLDER", &setup.file("").display().to_string());
+    disk::mount(&setup.file(""), "100m")?;
+    std::fs::write(setup.file("container.toml"), text)?;
+    Ok(setup)
 }
 
 /// Sends messages and makes the program log until neither has room; returns how many messages were accepted, and the last refusal.
-async fn fill(small: &Small, peer: &Peer) -> Outcome<(usize, String)> {
+async fn fill_disk(setup: &SmallContainer, peer: &Peer) -> Outcome<(usize, String)> {
     let (body, mut accepted) = ("x".repeat(BODY_BYTES), 0);
     loop {
-        let was_full = rustix::fs::statvfs(small.file(""))?.f_bavail == 0;
-        flood(small).await?;
-        for _ in 0..SENT {
-            match peer.send(&small.brokers[0], TOPIC, &body).await {
+        let was_full = rustix::fs::statvfs(setup.file(""))?.f_bavail == 0;
+        flood_log(setup).await?;
+        for _ in 0..SENDS_PER_ROUND {
+            match peer.send(&setup.brokers[0], TOPIC, &body).await {
                 Ok(_) => accepted += 1,
-                Err(refusal) if was_full => {
+                Err(error) if was_full => {
                     println!("{accepted} messages of {BODY_BYTES} bytes were accepted");
                     assert!(accepted > 0);
-                    return Ok((accepted, refusal.to_string()));
+                    return Ok((accepted, error.to_string()));
                 }
                 Err(_) => {}
             }
@@ -115,7 +115,7 @@ async fn fill(small: &Small, peer: &Peer) -> Outcome<(usize, String)> {
 }
 
 /// Reads the oldest messages again and again; ends when they are not given.
-async fn read_on(broker: &str, oldest: &[String], rounds: &Cell<usize>) -> Outcome<Infallible> {
+async fn keep_reading(broker: &str, oldest: &[String], rounds: &Cell<usize>) -> Outcome<Infallible> {
     let peer = Peer::new();
     loop {
         let read = peer.pull(broker, TOPIC, QueueOffset(0)).await?;

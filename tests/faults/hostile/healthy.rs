@@ -9,34 +9,34 @@ use tokio::task::JoinHandle;
 use crate::support::{Outcome, Peer, until};
 
 /// Sends and pulls until it is stopped.
-pub struct Healthy {
+pub struct HealthyClient {
     stop: Arc<AtomicBool>,
     rounds: Arc<AtomicUsize>,
     task: JoinHandle<Result<(), String>>,
 }
 
-impl Healthy {
-    pub fn start(broker: &str) -> Healthy {
+impl HealthyClient {
+    pub fn start(broker: &str) -> HealthyClient {
         let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (stopped, counted, broker) = (Arc::clone(&stop), Arc::clone(&rounds), broker.to_owned());
+        let (stopped, round_counter, broker) = (Arc::clone(&stop), Arc::clone(&rounds), broker.to_owned());
         let task = tokio::spawn(async move {
             let peer = Peer::new();
             while !stopped.load(Ordering::SeqCst) {
-                let round = counted.load(Ordering::SeqCst);
-                let done = one_round(&peer, &broker, round).await.map_err(|error| format!("round {round}: {error}"));
-                done.inspect_err(|error| eprintln!("the healthy client, {error}"))?;
-                counted.store(round + 1, Ordering::SeqCst);
+                let round = round_counter.load(Ordering::SeqCst);
+                let result = one_round(&peer, &broker, round).await.map_err(|error| format!("round {round}: {error}"));
+                result.inspect_err(|error| eprintln!("the healthy client, {error}"))?;
+                round_counter.store(round + 1, Ordering::SeqCst);
             }
             Ok(())
         });
-        Healthy { stop, rounds, task }
+        HealthyClient { stop, rounds, task }
     }
 
     /// Waits for rounds that began after now.
-    pub async fn goes_on(&self) {
+    pub async fn wait_for_progress(&self) {
         let wanted = self.rounds.load(Ordering::SeqCst) + 2;
-        let goes_on = || async { self.rounds.load(Ordering::SeqCst) >= wanted || self.task.is_finished() };
-        until("the healthy client goes on", goes_on).await;
+        let has_progressed = || async { self.rounds.load(Ordering::SeqCst) >= wanted || self.task.is_finished() };
+        until("the healthy client goes on", has_progressed).await;
         assert!(!self.task.is_finished(), "the healthy client was disturbed, see above");
     }
 
@@ -51,14 +51,14 @@ impl Healthy {
 /// One message there, and the same message back; only its own are in the queue.
 async fn one_round(peer: &Peer, broker: &str, round: usize) -> Result<(), String> {
     let body = format!("round {round}");
-    let text = |error: Box<dyn std::error::Error>| error.to_string();
-    let offset = peer.send(broker, "Healthy", &body).await.map_err(text)?;
+    let to_text = |error: Box<dyn std::error::Error>| error.to_string();
+    let offset = peer.send(broker, "Healthy", &body).await.map_err(to_text)?;
     let expected = i64::try_from(round).map_err(|error| error.to_string())?;
     if offset != QueueOffset(expected) {
         return Err(format!("it is at {offset:?}"));
     }
     loop {
-        let pulled = peer.pull(broker, "Healthy", offset).await.map_err(text)?;
+        let pulled = peer.pull(broker, "Healthy", offset).await.map_err(to_text)?;
         match pulled.as_slice() {
             // It can be read a moment after it was sent.
             [] => tokio::task::yield_now().await,

@@ -18,65 +18,65 @@ mod program;
 mod requests;
 mod small;
 
-use healthy::Healthy;
-use memory::{CONNECTION_BYTES, Memory, READ_BYTES};
+use healthy::HealthyClient;
+use memory::{CONNECTION_BYTES, MemoryBudget, READ_BYTES};
 use mqcontainer::remoting::Limits;
 use program::{CONNECTIONS, INBOUND_BYTES, Program};
 
 use crate::support::{Outcome, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_peers_harm_only_themselves() -> Outcome<()> {
+async fn hostile_peers_do_not_affect_healthy_clients() -> Outcome<()> {
     let program = Program::start()?;
-    let fixed = Limits::default();
-    let mut memory = Memory::at_start(&program)?;
-    let healthy = Healthy::start(&program.open);
-    healthy.goes_on().await;
+    let limits = Limits::default();
+    let mut memory = MemoryBudget::at_start(&program)?;
+    let healthy = HealthyClient::start(&program.default_broker);
+    healthy.wait_for_progress().await;
 
-    let rows = requests::check(&program).await?;
-    memory.within("wrong requests", INBOUND_BYTES)?;
+    let request_count = requests::check(&program).await?;
+    memory.assert_within("wrong requests", INBOUND_BYTES)?;
 
-    let closed = connections::nonsense_is_closed(&program).await?;
-    logged(&program, "the bytes are not RocketMQ remoting").await;
-    logged(&program, "a client with TLS switched on").await;
-    healthy.goes_on().await;
-    memory.within("nonsense", 0)?;
+    let closed = connections::check_malformed_input_closes(&program).await?;
+    wait_for_log_line(&program, "the bytes are not RocketMQ remoting").await;
+    wait_for_log_line(&program, "a client with TLS switched on").await;
+    healthy.wait_for_progress().await;
+    memory.assert_within("nonsense", 0)?;
 
-    connections::drip(&program).await?;
-    logged(&program, "reason=\"slow_frame\"").await;
+    connections::drip_frame(&program).await?;
+    wait_for_log_line(&program, "reason=\"slow_frame\"").await;
 
     if let Some(idle) = connections::idle_connections(&program).await? {
-        healthy.goes_on().await;
-        memory.within("idle connections", CONNECTIONS * CONNECTION_BYTES)?;
-        connections::all_closed("idle connections", idle).await;
+        healthy.wait_for_progress().await;
+        memory.assert_within("idle connections", CONNECTIONS * CONNECTION_BYTES)?;
+        connections::wait_until_all_closed("idle connections", idle).await;
     }
-    logged(&program, "reason=\"idle\"").await;
+    wait_for_log_line(&program, "reason=\"idle\"").await;
 
-    let half = connections::half_frames(&program).await?;
-    healthy.goes_on().await;
-    memory.within("half frames", fixed.partial_bytes + half.len() * READ_BYTES)?;
-    connections::all_closed("half frames", half).await;
+    let partial = connections::partial_frames(&program).await?;
+    healthy.wait_for_progress().await;
+    memory.assert_within("half frames", limits.partial_bytes + partial.len() * READ_BYTES)?;
+    connections::wait_until_all_closed("half frames", partial).await;
 
-    connections::fill(&program).await?;
-    let unread = connections::never_read(&program).await?;
-    healthy.goes_on().await;
-    memory.within("answers that nobody reads", fixed.outbound_bytes)?;
-    logged(&program, "reason=\"slow_peer\"").await;
+    connections::send_large_messages(&program).await?;
+    let unread = connections::non_reading_connections(&program).await?;
+    healthy.wait_for_progress().await;
+    memory.assert_within("answers that nobody reads", limits.outbound_bytes)?;
+    wait_for_log_line(&program, "reason=\"slow_peer\"").await;
     drop(unread);
 
     let rounds = healthy.stop().await?;
-    let (status, ready) = program.page("/readyz").await?;
+    let (status, ready) = program.http_get("/readyz").await?;
     assert_eq!(status, 200, "{ready}");
     let log = program.log()?;
     assert!(!log.contains("panicked"), "{log}");
     assert!(log.lines().count() < 2_000, "a peer can fill the log: {} lines", log.lines().count());
     eprintln!(
-        "{rows} requests answered, {closed} connections of nonsense closed, {rounds} rounds of the healthy client"
+        "{request_count} requests answered, {closed} connections of nonsense closed, {rounds} rounds of the healthy client"
     );
     program.stop()
 }
 
 /// Waits for a line of the program's log.
-async fn logged(program: &Program, text: &str) {
+async fn wait_for_log_line(program: &Program, text: &str) {
     until(&format!("{text:?} in the log"), || async { program.log().is_ok_and(|log| log.contains(text)) }).await;
 }

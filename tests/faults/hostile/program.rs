@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
 
 /// Everything a peer can be idle or slow for; the program sweeps every eighth of it.
-pub const IDLE: Duration = Duration::from_secs(5);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of requests that are not answered yet, the least the configuration allows.
 pub const INBOUND_BYTES: usize = 16 << 20;
@@ -24,15 +24,15 @@ pub const CONNECTIONS: usize = 3_500;
 pub const MESSAGE_MAX: usize = 1 << 20;
 
 pub struct Program {
-    folder: TempDir,
+    dir: TempDir,
     process: Child,
     http: SocketAddr,
     /// A broker that does everything.
-    pub open: String,
+    pub default_broker: String,
     /// A broker that takes no messages and makes no groups.
-    pub strict: String,
+    pub read_only_broker: String,
     /// A broker that gives no messages out.
-    pub mute: String,
+    pub write_only_broker: String,
     pub admin: String,
     pub namesrv: String,
 }
@@ -40,65 +40,65 @@ pub struct Program {
 impl Program {
     /// Starts it and waits until its brokers serve.
     pub fn start() -> Outcome<Program> {
-        let folder = tempfile::tempdir()?;
-        let [open, strict, mute, admin, namesrv, http] = std::array::from_fn(|_| free_port());
+        let dir = tempfile::tempdir()?;
+        let [default_broker, read_only_broker, write_only_broker, admin, namesrv, http] = std::array::from_fn(|_| free_port());
         let limits = "[broker.limits]\ninflight_bytes = \"8MiB\"\n";
         let tables = [
-            broker_table("open", open) + &format!("maxMessageSize = {MESSAGE_MAX}\n{PATIENT}") + limits,
-            broker_table("strict", strict) + "brokerPermission = 4\nautoCreateSubscriptionGroup = false\n",
-            broker_table("mute", mute) + "brokerPermission = 2\n",
+            broker_table("open", default_broker) + &format!("maxMessageSize = {MESSAGE_MAX}\n{PATIENT}") + limits,
+            broker_table("strict", read_only_broker) + "brokerPermission = 4\nautoCreateSubscriptionGroup = false\n",
+            broker_table("mute", write_only_broker) + "brokerPermission = 2\n",
         ];
-        let text = configuration(folder.path(), admin, namesrv, &tables.concat())
+        let text = configuration(dir.path(), admin, namesrv, &tables.concat())
             .replace("listen = \"127.0.0.1:0\"", &format!("listen = \"127.0.0.1:{http}\""))
             .replace(
                 "bindAddress = ",
-                &format!("serverChannelMaxIdleTimeSeconds = {}\nbindAddress = ", IDLE.as_secs()),
+                &format!("serverChannelMaxIdleTimeSeconds = {}\nbindAddress = ", IDLE_TIMEOUT.as_secs()),
             );
         let limits = format!("\n[container.limits]\nconnections = {CONNECTIONS}\ninbound_bytes = {INBOUND_BYTES}\n");
-        let file = folder.path().join("container.toml");
+        let file = dir.path().join("container.toml");
         std::fs::write(&file, text + &limits)?;
         let mut process = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(["--log", "info", "-c"])
             .arg(&file)
             .stdout(Stdio::piped())
-            .stderr(File::create(folder.path().join("log"))?)
+            .stderr(File::create(dir.path().join("log"))?)
             .spawn()?;
         let stdout = process.stdout.take().ok_or("no stdout")?;
         let address = |port: u16| format!("127.0.0.1:{port}");
         let program = Program {
             http: address(http).parse()?,
-            open: address(open),
-            strict: address(strict),
-            mute: address(mute),
+            default_broker: address(default_broker),
+            read_only_broker: address(read_only_broker),
+            write_only_broker: address(write_only_broker),
             admin: address(admin),
             namesrv: address(namesrv),
-            folder,
+            dir,
             process,
         };
-        let mut table = BufReader::new(stdout).lines();
-        let ready = table.find_map(|line| line.ok().filter(|line| line.contains(" brokers serve after ")));
+        let mut banner = BufReader::new(stdout).lines();
+        let ready = banner.find_map(|line| line.ok().filter(|line| line.contains(" brokers serve after ")));
         assert!(ready.as_ref().is_some_and(|line| line.contains("3 of 3")), "{ready:?}\n{}", program.log()?);
         Ok(program)
     }
 
     /// The fast port that belongs to a port.
-    pub fn fast(address: &str) -> Outcome<String> {
+    pub fn fast_address(address: &str) -> Outcome<String> {
         let (host, port) = address.rsplit_once(':').ok_or("no port")?;
         Ok(format!("{host}:{}", port.parse::<u16>()? - 2))
     }
 
     /// GET of one page: status and body.
-    pub async fn page(&self, path: &str) -> Outcome<(u16, String)> {
+    pub async fn http_get(&self, path: &str) -> Outcome<(u16, String)> {
         crate::support::get(self.http, path).await
     }
 
     /// What it has logged so far.
     pub fn log(&self) -> Outcome<String> {
-        Ok(std::fs::read_to_string(self.folder.path().join("log"))?)
+        Ok(std::fs::read_to_string(self.dir.path().join("log"))?)
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// The most memory it ever had, in bytes.

@@ -8,7 +8,7 @@ use crate::support::{Outcome, Peer};
 
 /// One request and its answer.
 #[derive(Clone)]
-struct Row {
+struct Case {
     name: &'static str,
     command: Command,
     code: i32,
@@ -46,81 +46,81 @@ const TOPIC: Fields = &[
 /// Sends rows to one port and compares the answers.
 pub async fn check(program: &Program) -> Outcome<usize> {
     let peer = Peer::new();
-    let fast = [Program::fast(&program.open)?, Program::fast(&program.admin)?];
-    let missing = program.file("missing.conf").display().to_string();
+    let fast_addresses = [Program::fast_address(&program.default_broker)?, Program::fast_address(&program.admin)?];
+    let missing_path = program.file("missing.conf").display().to_string();
     let tables = [
-        ("a broker", &program.open, [sends(), kinds(), batches(), pulls(), bodies(), topics(), settings()].concat()),
-        ("a broker without rights", &program.strict, strict()),
-        ("a broker that is not read", &program.mute, vec![pull("pull from it", &[], 16, "brokerPermission")]),
-        ("its fast port", &fast[0], vec![row("unknown code", 9999, &[], b"", 3, " request type 9999 not supported")]),
-        ("the container", &program.admin, container(&missing)),
-        ("the container's fast port", &fast[1], vec![row("unknown code", -1, &[], b"", 3, " request type -1 not")]),
+        ("a broker", &program.default_broker, [sends(), unsupported_messages(), batches(), pulls(), bodies(), topics(), settings()].concat()),
+        ("a broker without rights", &program.read_only_broker, read_only_broker()),
+        ("a broker that is not read", &program.write_only_broker, vec![pull("pull from it", &[], 16, "brokerPermission")]),
+        ("its fast port", &fast_addresses[0], vec![case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported")]),
+        ("the container", &program.admin, container(&missing_path)),
+        ("the container's fast port", &fast_addresses[1], vec![case("unknown code", -1, &[], b"", 3, " request type -1 not")]),
         ("the NameServer", &program.namesrv, name_server()),
     ];
-    let (mut count, mut wrong) = (0, String::new());
-    for (port, address, rows) in tables {
-        for Row { name, command, code, remark } in rows {
-            let answer = peer.ask(address, command).await.map_err(|error| format!("{port}: {name}: {error}"))?;
-            let found = answer.remark.unwrap_or_default();
-            if answer.code != code || !found.contains(remark) {
-                wrong += &format!("\n{port}: {name}: {} {found:?} instead of {code} {remark:?}", answer.code);
+    let (mut count, mut mismatches) = (0, String::new());
+    for (port, address, cases) in tables {
+        for Case { name, command, code, remark } in cases {
+            let response = peer.ask(address, command).await.map_err(|error| format!("{port}: {name}: {error}"))?;
+            let actual_remark = response.remark.unwrap_or_default();
+            if response.code != code || !actual_remark.contains(remark) {
+                mismatches += &format!("\n{port}: {name}: {} {actual_remark:?} instead of {code} {remark:?}", response.code);
             }
             count += 1;
         }
     }
-    assert!(wrong.is_empty(), "{wrong}");
+    assert!(mismatches.is_empty(), "{mismatches}");
     Ok(count)
 }
 
-fn row(name: &'static str, code: i32, fields: Fields, body: &[u8], answer: i32, remark: &'static str) -> Row {
+fn case(name: &'static str, code: i32, fields: Fields, body: &[u8], response_code: i32, remark: &'static str) -> Case {
     let mut command = Command { code, body: body.to_vec().into(), ..Command::default() };
     for (field, value) in fields {
         command.ext.set(field, value);
     }
-    Row { name, command, code: answer, remark }
+    Case { name, command, code: response_code, remark }
 }
 
 /// A request whose header is right but for these fields.
-fn changed(
+fn case_with_overrides(
     name: &'static str,
     code: i32,
     header: Fields,
-    changes: Fields,
+    overrides: Fields,
     body: &[u8],
     expected: (i32, &'static str),
-) -> Row {
-    row(name, code, &[header, changes].concat(), body, expected.0, expected.1)
+) -> Case {
+    case(name, code, &[header, overrides].concat(), body, expected.0, expected.1)
 }
 
-fn send(name: &'static str, changes: Fields, code: i32, remark: &'static str) -> Row {
-    changed(name, request::SEND_MESSAGE_V2, SEND, changes, b"body", (code, remark))
+fn send(name: &'static str, overrides: Fields, code: i32, remark: &'static str) -> Case {
+    case_with_overrides(name, request::SEND_MESSAGE_V2, SEND, overrides, b"body", (code, remark))
 }
 
-fn pull(name: &'static str, changes: Fields, code: i32, remark: &'static str) -> Row {
-    changed(name, request::PULL_MESSAGE, PULL, changes, b"", (code, remark))
+fn pull(name: &'static str, overrides: Fields, code: i32, remark: &'static str) -> Case {
+    case_with_overrides(name, request::PULL_MESSAGE, PULL, overrides, b"", (code, remark))
 }
 
-fn topic(name: &'static str, changes: Fields, code: i32, remark: &'static str) -> Row {
-    changed(name, request::UPDATE_AND_CREATE_TOPIC, TOPIC, changes, b"", (code, remark))
+fn topic(name: &'static str, overrides: Fields, code: i32, remark: &'static str) -> Case {
+    case_with_overrides(name, request::UPDATE_AND_CREATE_TOPIC, TOPIC, overrides, b"", (code, remark))
 }
 
-fn sends() -> Vec<Row> {
+fn sends() -> Vec<Case> {
     let long = "x".repeat(128);
-    let characters = "contains illegal characters";
+    let illegal_characters = "contains illegal characters";
     vec![
-        row("no field", request::SEND_MESSAGE_V2, &[], b"x", 1, "the required field producerGroup is missing"),
-        row("long names, none", request::SEND_MESSAGE, &[], b"x", 1, "the required field producerGroup is missing"),
-        row("no queue", request::SEND_MESSAGE_V2, &SEND[..4], b"x", 1, "the required field queueId is missing"),
+        case("no field", request::SEND_MESSAGE_V2, &[], b"x", 1, "the required field producerGroup is missing"),
+        case("long names, none", request::SEND_MESSAGE, &[], b"x", 1, "the required field producerGroup is missing"),
+        case("no queue", request::SEND_MESSAGE_V2, &SEND[..4], b"x", 1, "the required field queueId is missing"),
         send("a queue that is no number", &[("e", "seven")], 1, "queueId is \"seven\", expected a 32-bit queue id"),
         send("a queue of 64 bits", &[("e", "4294967296")], 1, "the field queueId"),
         send("a time that is no number", &[("g", "1e3")], 1, "the field bornTimestamp"),
-        send("a path", &[("b", "../..")], 29, characters),
-        send("an absolute path", &[("b", "/etc/passwd")], 29, characters),
-        send("a path with NUL", &[("b", "a\0b")], 29, characters),
+        send("a path", &[("b", "../..")], 29, illegal_characters),
+        send("an absolute path", &[("b", "/etc/passwd")], 29, illegal_characters),
+        send("a path with NUL", &[("b", "a\0b")], 29, illegal_characters),
         send("a blank topic", &[("b", "  ")], 29, "The specified topic is blank"),
         send("an empty topic", &[("b", "")], 29, "The specified topic is blank"),
         send("a long topic", &[("b", &long)], 29, "longer than topic max length: 127"),
-        send("a topic of other letters", &[("b", "тема")], 29, characters),
+        send("a topic of other letters", &[("b", "тема")], 29, illegal_characters),
         send("the schedule topic", &[("b", "SCHEDULE_TOPIC_XXXX")], 16, "is forbidden"),
         send("the half topic", &[("b", "RMQ_SYS_TRANS_HALF_TOPIC")], 16, "is forbidden"),
         send("nothing to inherit from", &[("b", "New"), ("c", "None")], 17, "topic[New] not exist"),
@@ -133,7 +133,7 @@ fn sends() -> Vec<Row> {
 }
 
 /// Messages the broker does not serve, and those that are too big.
-fn kinds() -> Vec<Row> {
+fn unsupported_messages() -> Vec<Case> {
     let properties = format!("KEY\u{1}{}\u{2}", "v".repeat(40_000));
     let big = vec![b'x'; MESSAGE_MAX + 1];
     let too_big = (13, "at most");
@@ -141,11 +141,11 @@ fn kinds() -> Vec<Row> {
         send("a delayed transaction", &[("i", "TRAN_MSG\u{1}true\u{2}DELAY\u{1}1\u{2}")], 13, "cannot be delayed"),
         send("a delivery time", &[("i", "TIMER_DELIVER_MS\u{1}soon\u{2}")], 13, "no whole number"),
         send("long properties", &[("i", &properties)], 13, "at most 32767"),
-        changed("a big body", request::SEND_MESSAGE_V2, SEND, &[], &big, too_big),
+        case_with_overrides("a big body", request::SEND_MESSAGE_V2, SEND, &[], &big, too_big),
     ]
 }
 
-fn batches() -> Vec<Row> {
+fn batches() -> Vec<Case> {
     let message = |total: i32, body: i32, rest: &[u8]| {
         let mut bytes = Vec::new();
         for number in [total, 0, 0, 0, body] {
@@ -154,8 +154,8 @@ fn batches() -> Vec<Row> {
         [&bytes, rest].concat()
     };
     let batch = |name, body: &[u8], expected| {
-        let changes: Fields = &[("m", "true")];
-        changed(name, request::SEND_BATCH_MESSAGE, SEND, changes, body, expected)
+        let overrides: Fields = &[("m", "true")];
+        case_with_overrides(name, request::SEND_BATCH_MESSAGE, SEND, overrides, body, expected)
     };
     vec![
         batch("a batch of one", &message(26, 4, b"body\0\0"), (0, "")),
@@ -170,10 +170,10 @@ fn batches() -> Vec<Row> {
     ]
 }
 
-fn pulls() -> Vec<Row> {
+fn pulls() -> Vec<Case> {
     let group_unknown = "the consumer's group info not exist, group: silent";
     vec![
-        row("no field", request::PULL_MESSAGE, &[], b"", 1, "the required field consumerGroup is missing"),
+        case("no field", request::PULL_MESSAGE, &[], b"", 1, "the required field consumerGroup is missing"),
         pull("an offset that is no number", &[("queueOffset", "0x10")], 1, "queueOffset is \"0x10\""),
         pull("a topic that is not here", &[("topic", "Nowhere")], 17, "topic[Nowhere] not exist"),
         pull("a path", &[("topic", "../../..")], 17, "not exist"),
@@ -191,37 +191,37 @@ fn pulls() -> Vec<Row> {
 }
 
 /// Bodies that are not what the code needs.
-fn bodies() -> Vec<Row> {
-    let mut rows = Vec::new();
+fn bodies() -> Vec<Case> {
+    let mut cases = Vec::new();
     for code in [request::HEART_BEAT, request::LOCK_BATCH_MQ, request::UNLOCK_BATCH_MQ, request::CHECK_CLIENT_CONFIG] {
-        rows.push(row("no body", code, &[], b"", 1, "cannot be read"));
-        rows.push(row("no JSON", code, &[], b"{\"clientID\":", 1, "cannot be read"));
-        rows.push(row("no UTF-8", code, &[], b"{\"\xff\xfe\":1}", 1, "cannot be read"));
-        rows.push(row("deep JSON", code, &[], &[b'['; 200_000], 1, "cannot be read"));
+        cases.push(case("no body", code, &[], b"", 1, "cannot be read"));
+        cases.push(case("no JSON", code, &[], b"{\"clientID\":", 1, "cannot be read"));
+        cases.push(case("no UTF-8", code, &[], b"{\"\xff\xfe\":1}", 1, "cannot be read"));
+        cases.push(case("deep JSON", code, &[], &[b'['; 200_000], 1, "cannot be read"));
     }
     let deep = "{\"x\":".repeat(100_000);
-    rows.push(row("deep JSON", request::UPDATE_AND_CREATE_TOPIC_LIST, &[], deep.as_bytes(), 1, "cannot be read"));
-    rows.push(row("a number", request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], b"7", 1, "cannot be read"));
-    rows
+    cases.push(case("deep JSON", request::UPDATE_AND_CREATE_TOPIC_LIST, &[], deep.as_bytes(), 1, "cannot be read"));
+    cases.push(case("a number", request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], b"7", 1, "cannot be read"));
+    cases
 }
 
-fn topics() -> Vec<Row> {
+fn topics() -> Vec<Case> {
     vec![
-        row("unknown code", 9999, &[], b"", 3, " request type 9999 not supported"),
-        row("negative code", i32::MIN, &[], b"", 3, "not supported"),
+        case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported"),
+        case("negative code", i32::MIN, &[], b"", 3, "not supported"),
         topic("a path", &[("topic", "../../T")], 29, "contains illegal characters"),
         topic("a system topic", &[("topic", "TBW102")], 29, "conflict with system topic"),
         topic("negative queues", &[("readQueueNums", "-1")], 29, "readQueueNums of topic T is -1"),
         topic("2 billion queues", &[("writeQueueNums", "2147483647")], 29, "expected 0 to 65536"),
         topic("a permission that is none", &[("perm", "-5")], 29, "perm of topic T is -5"),
         topic("a filter type that is none", &[("topicFilterType", "ALL")], 29, "topicFilterType is \"ALL\""),
-        row("delete a system topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", "TBW102")], b"", 29, "conflict"),
-        row("delete a blank topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", " ")], b"", 29, "is blank"),
+        case("delete a system topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", "TBW102")], b"", 29, "conflict"),
+        case("delete a blank topic", request::DELETE_TOPIC_IN_BROKER, &[("topic", " ")], b"", 29, "is blank"),
     ]
 }
 
-fn settings() -> Vec<Row> {
-    let set = |name, body: &[u8], code, remark| row(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
+fn settings() -> Vec<Case> {
+    let set = |name, body: &[u8], code, remark| case(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
     vec![
         set("no UTF-8", b"\xff\xfe=1", 1, "cannot be read"),
         set("a key that is none", b"maxMesageSize=1", 29, "maxMessageSize"),
@@ -231,12 +231,12 @@ fn settings() -> Vec<Row> {
     ]
 }
 
-fn strict() -> Vec<Row> {
+fn read_only_broker() -> Vec<Case> {
     vec![
         topic("an order topic for the next row", &[("topic", "Ordered"), ("order", "true")], 0, ""),
         send("send to it in order", &[("b", "Ordered")], 16, "its brokerPermission lacks the write bit"),
         pull("an unknown group", &[("consumerGroup", "fresh")], 26, "subscription group [fresh] does not exist"),
-        row(
+        case(
             "an offset of an unknown group",
             request::UPDATE_CONSUMER_OFFSET,
             &[("consumerGroup", "fresh"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")],
@@ -247,17 +247,17 @@ fn strict() -> Vec<Row> {
     ]
 }
 
-fn container(missing: &str) -> Vec<Row> {
-    let add = |name, path: &str, remark| row(name, request::ADD_BROKER, &[("configPath", path)], b"", 1, remark);
-    let set = |name, body: &[u8], code, remark| row(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
-    let gone: Fields = &[("brokerName", "gone"), ("brokerClusterName", "DefaultCluster"), ("brokerId", "0")];
+fn container(missing_path: &str) -> Vec<Case> {
+    let add = |name, path: &str, remark| case(name, request::ADD_BROKER, &[("configPath", path)], b"", 1, remark);
+    let set = |name, body: &[u8], code, remark| case(name, request::UPDATE_BROKER_CONFIG, &[], body, code, remark);
+    let unknown_broker: Fields = &[("brokerName", "gone"), ("brokerClusterName", "DefaultCluster"), ("brokerId", "0")];
     vec![
-        row("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
-        row("add without a path", request::ADD_BROKER, &[], b"", 1, "addBroker config path is empty"),
-        add("add a file that is not there", missing, "addBroker properties empty"),
+        case("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
+        case("add without a path", request::ADD_BROKER, &[], b"", 1, "addBroker config path is empty"),
+        add("add a file that is not there", missing_path, "addBroker properties empty"),
         add("add a folder", "/", "addBroker properties empty"),
-        row("remove a stranger", request::REMOVE_BROKER, gone, b"", 211, "Broker not exist"),
-        row("remove without a name", request::REMOVE_BROKER, &gone[1..], b"", 1, "brokerName is missing"),
+        case("remove a stranger", request::REMOVE_BROKER, unknown_broker, b"", 211, "Broker not exist"),
+        case("remove without a name", request::REMOVE_BROKER, &unknown_broker[1..], b"", 1, "brokerName is missing"),
         set("no UTF-8", b"\xff\xfe=1", 1, "the body is not UTF-8"),
         set("a key that is none", b"listenPrt=1", 1, "listenPort"),
         set("a key of the black list", b"brokerConfigPaths=x", 16, "Can not update config in black list."),
@@ -265,7 +265,7 @@ fn container(missing: &str) -> Vec<Row> {
     ]
 }
 
-fn name_server() -> Vec<Row> {
+fn name_server() -> Vec<Case> {
     let broker: Fields = &[
         ("brokerName", "x"),
         ("brokerAddr", "127.0.0.1:1"),
@@ -273,18 +273,18 @@ fn name_server() -> Vec<Row> {
         ("haServerAddr", "127.0.0.1:2"),
         ("brokerId", "0"),
     ];
-    let register = |name, changes: Fields, body: &[u8], remark| {
-        changed(name, request::REGISTER_BROKER, broker, changes, body, (1, remark))
+    let register = |name, overrides: Fields, body: &[u8], remark| {
+        case_with_overrides(name, request::REGISTER_BROKER, broker, overrides, body, (1, remark))
     };
     vec![
-        row("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
-        row("no topic", request::GET_ROUTEINFO_BY_TOPIC, &[], b"", 1, "the required field topic is missing"),
-        row("an unknown topic", request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "../..")], b"", 17, "No topic route info"),
+        case("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
+        case("no topic", request::GET_ROUTEINFO_BY_TOPIC, &[], b"", 1, "the required field topic is missing"),
+        case("an unknown topic", request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "../..")], b"", 17, "No topic route info"),
         register("no JSON", &[], b"{\"topicConfigSerializeWrapper\":", "cannot be read"),
         register("deep JSON", &[], &[b'['; 200_000], "cannot be read"),
         register("another checksum", &[("bodyCrc32", "1")], b"{}", "crc32 not match"),
         register("no zlib", &[("compressed", "true")], b"\xff\xff\xff\xff", "cannot be read"),
-        row("no namespace", request::PUT_KV_CONFIG, &[], b"", 1, "the required field namespace is missing"),
-        row("a black key", request::UPDATE_NAMESRV_CONFIG, &[], b"kvConfigPath=/x", 16, "black list"),
+        case("no namespace", request::PUT_KV_CONFIG, &[], b"", 1, "the required field namespace is missing"),
+        case("a black key", request::UPDATE_NAMESRV_CONFIG, &[], b"kvConfigPath=/x", 16, "black list"),
     ]
 }

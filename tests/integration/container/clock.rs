@@ -6,27 +6,27 @@ use std::time::Duration;
 use mqcontainer::env::{Clock, SystemClock};
 
 #[derive(Default)]
-pub struct Hasty {
+pub struct SkippingClock {
     clock: SystemClock,
-    passed_millis: AtomicU64,
+    skipped_millis: AtomicU64,
 }
 
-impl Hasty {
-    pub fn pass(&self, time: Duration) {
-        self.passed_millis.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
+impl SkippingClock {
+    pub fn advance(&self, duration: Duration) {
+        self.skipped_millis.fetch_add(duration.as_millis() as u64, Ordering::SeqCst);
     }
 
-    fn passed(&self) -> u64 {
-        self.passed_millis.load(Ordering::SeqCst)
+    fn offset_millis(&self) -> u64 {
+        self.skipped_millis.load(Ordering::SeqCst)
     }
 }
 
-impl Clock for Hasty {
+impl Clock for SkippingClock {
     fn now_millis(&self) -> i64 {
-        self.clock.now_millis() + self.passed() as i64
+        self.clock.now_millis() + self.offset_millis() as i64
     }
 
     fn monotonic(&self) -> Duration {
-        self.clock.monotonic() + Duration::from_millis(self.passed())
+        self.clock.monotonic() + Duration::from_millis(self.offset_millis())
     }
 }

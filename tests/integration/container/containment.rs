@@ -21,10 +21,10 @@ async fn ready_line(running: &Running, name: &str) -> Outcome<(u16, String)> {
 }
 
 /// Until the container is not ready and says all of this about one broker.
-async fn until_unready(running: &Running, name: &str, said: &[&str]) {
-    until(&format!("{name} shows {said:?}"), || async {
+async fn until_unready(running: &Running, name: &str, expected_parts: &[&str]) {
+    until(&format!("{name} shows {expected_parts:?}"), || async {
         let line = ready_line(running, name).await;
-        line.is_ok_and(|(status, line)| status == 503 && said.iter().all(|words| line.contains(*words)))
+        line.is_ok_and(|(status, line)| status == 503 && expected_parts.iter().all(|part| line.contains(*part)))
     })
     .await;
 }
@@ -37,15 +37,15 @@ async fn until_serving(running: &Running, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_taken_port_and_a_locked_store_stop_nobody_else() -> Outcome<()> {
+async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> Outcome<()> {
     let (a, b, c) = (free_port(), free_port(), free_port());
-    let taken = TcpListener::bind(("127.0.0.1", b - 2))?;
-    let folder = tempfile::tempdir()?;
-    std::fs::create_dir_all(folder.path().join("c"))?;
-    let held = SystemDisk.lock(&folder.path().join("c/lock"))?;
+    let occupied_port = TcpListener::bind(("127.0.0.1", b - 2))?;
+    let dir = tempfile::tempdir()?;
+    std::fs::create_dir_all(dir.path().join("c"))?;
+    let held_lock = SystemDisk.lock(&dir.path().join("c/lock"))?;
 
     let tables = broker_table("a", a) + &broker_table("b", b) + &broker_table("c", c);
-    let running = Running::start_in(folder, &tables, |env| env).await?;
+    let running = Running::start_in(dir, &tables, |env| env).await?;
     let peer = Peer::new();
     peer.send(&format!("127.0.0.1:{a}"), "T", "served").await?;
     // They are started again and again, so each may be starting just now.
@@ -56,7 +56,7 @@ async fn a_taken_port_and_a_locked_store_stop_nobody_else() -> Outcome<()> {
     assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 1);
 
     // What is mended outside heals by itself.
-    drop((taken, held));
+    drop((occupied_port, held_lock));
     until_serving(&running, "b").await;
     until_serving(&running, "c").await;
     peer.send(&format!("127.0.0.1:{b}"), "T", "late").await?;
@@ -66,20 +66,20 @@ async fn a_taken_port_and_a_locked_store_stop_nobody_else() -> Outcome<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_sync_ends_one_broker_which_comes_back() -> Outcome<()> {
+async fn a_failed_fsync_restarts_only_the_affected_broker() -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
     let sync = "flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 60000\n";
     let tables = broker_table("a", a) + sync + &broker_table("b", b) + sync;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
-    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
-    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     let (a, b) = (format!("127.0.0.1:{a}"), format!("127.0.0.1:{b}"));
     peer.send(&a, "T", "before").await?;
-    let settings =
+    let config_command =
         |code: i32, body: &str| Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
-    peer.call(&a, settings(request::UPDATE_BROKER_CONFIG, "fileReservedTime=71")).await?;
+    peer.call(&a, config_command(request::UPDATE_BROKER_CONFIG, "fileReservedTime=71")).await?;
 
     faults.syncs_fail.store(true, Ordering::SeqCst);
     assert!(peer.send(&a, "T", "lost or not, but not acknowledged").await.is_err());
@@ -100,9 +100,9 @@ async fn a_failed_sync_ends_one_broker_which_comes_back() -> Outcome<()> {
     peer.send(&a, "T", "after").await?;
     let stored = peer.pull_all(&a, "T", 2).await?;
     assert_eq!(stored.first().map(String::as_str), Some("before"));
-    let shown = peer.call(&a, settings(request::GET_BROKER_CONFIG, "")).await?;
-    let shown = String::from_utf8(shown.body.to_bytes().to_vec())?;
-    assert!(shown.contains("\nfileReservedTime=71\n"), "what an operator has changed stays: {shown}");
+    let config = peer.call(&a, config_command(request::GET_BROKER_CONFIG, "")).await?;
+    let config = String::from_utf8(config.body.to_bytes().to_vec())?;
+    assert!(config.contains("\nfileReservedTime=71\n"), "what an operator has changed stays: {config}");
     until("it is registered again", || async {
         peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 2)
     })
@@ -124,13 +124,13 @@ async fn a_failed_sync_ends_one_broker_which_comes_back() -> Outcome<()> {
 }
 
 /// Writes of one broker go wrong, which ends it and nobody else.
-async fn comes_back(fault: fn(&Faults) -> &AtomicBool, says: &str) -> Outcome<()> {
+async fn assert_broker_restarts_after(fault: fn(&Faults) -> &AtomicBool, expected_text: &str) -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
-    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let tables = broker_table("a", a) + &broker_table("b", b);
-    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     let (a, b) = (format!("127.0.0.1:{a}"), format!("127.0.0.1:{b}"));
     peer.send(&a, "T", "before").await?;
@@ -138,7 +138,7 @@ async fn comes_back(fault: fn(&Faults) -> &AtomicBool, says: &str) -> Outcome<()
     fault(&faults).store(true, Ordering::SeqCst);
     assert!(peer.send(&a, "T", "lost").await.is_err());
     until("the fault shows", || async {
-        ready_line(&running, "a").await.is_ok_and(|(status, line)| status == 503 && line.contains(says))
+        ready_line(&running, "a").await.is_ok_and(|(status, line)| status == 503 && line.contains(expected_text))
     })
     .await;
     peer.send(&b, "T", "the neighbour serves on").await?;
@@ -151,28 +151,28 @@ async fn comes_back(fault: fn(&Faults) -> &AtomicBool, says: &str) -> Outcome<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_ends_one_broker_which_comes_back() -> Outcome<()> {
-    comes_back(|faults| &faults.writes_panic, "injected panic").await
+async fn a_panic_restarts_only_the_affected_broker() -> Outcome<()> {
+    assert_broker_restarts_after(|faults| &faults.writes_panic, "injected panic").await
 }
 
 /// The write is the owner's own, not a job's that reports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_write_ends_one_broker_which_comes_back() -> Outcome<()> {
-    comes_back(|faults| &faults.writes_fail, "injected by the test").await
+async fn a_failed_write_restarts_only_the_affected_broker() -> Outcome<()> {
+    assert_broker_restarts_after(|faults| &faults.writes_fail, "injected by the test").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_recovery_is_shown_and_keeps_nobody_waiting() -> Outcome<()> {
+async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> Outcome<()> {
     let (a, b, c) = (free_port(), free_port(), free_port());
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
     faults.set_stuck(true);
-    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let tables = broker_table("a", a) + &broker_table("b", b);
-    let running = Running::begin(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let running = Running::begin(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     until_serving(&running, "b").await;
-    until("the other one hangs", || async { faults.waiting() > 0 }).await;
+    until("the other one hangs", || async { faults.blocked_calls() > 0 }).await;
     let (status, line) = ready_line(&running, "a").await?;
     assert_eq!((status, line.as_str()), (503, "DefaultCluster_a_0 starting: loading queues and index"));
     assert_eq!(running.page("/livez").await?.0, 200);
@@ -195,28 +195,28 @@ async fn a_long_recovery_is_shown_and_keeps_nobody_waiting() -> Outcome<()> {
 
 /// As many brokers as there are threads wait in a write. Without the thread in reserve nothing of the process answers then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_disk_that_hangs_holds_up_nobody_elses_brokers() -> Outcome<()> {
-    let (ports, folder) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);
-    let hung = folder.path().join("hung");
-    let there = |(name, port): (&str, u16)| {
-        format!("{}storePathRootDir = \"{}/{name}\"\n", broker_table(name, port), hung.display())
+async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> Outcome<()> {
+    let (ports, dir) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);
+    let hung_dir = dir.path().join("hung");
+    let table_on_hung_disk = |(name, port): (&str, u16)| {
+        format!("{}storePathRootDir = \"{}/{name}\"\n", broker_table(name, port), hung_dir.display())
     };
-    let tables: String = ["a", "b", "c"].into_iter().zip(ports).map(there).collect();
+    let tables: String = ["a", "b", "c"].into_iter().zip(ports).map(table_on_hung_disk).collect();
     let faults = Arc::new(Faults::default());
-    let disk = FaultyDisk { folder: hung.clone(), faults: Arc::clone(&faults) };
+    let disk = FaultyDisk { dir: hung_dir.clone(), faults: Arc::clone(&faults) };
     let tables = tables + &broker_table("d", ports[3]);
-    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     let brokers = ports.map(|port| format!("127.0.0.1:{port}"));
     for broker in &brokers {
         peer.send(broker, "T", "before").await?;
     }
 
-    running.env.tasks.keep_reserve();
+    running.env.tasks.start_spare_worker();
     faults.set_stuck(true);
     let [a, b, c, d] = &brokers;
     let neighbour = async {
-        until("all three hang", || async { faults.waiting() >= 3 }).await;
+        until("all three hang", || async { faults.blocked_calls() >= 3 }).await;
         peer.send(d, "T", "served").await?;
         assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 4);
         until("it is shown", || async {
@@ -228,8 +228,8 @@ async fn a_disk_that_hangs_holds_up_nobody_elses_brokers() -> Outcome<()> {
         faults.set_stuck(false);
         Outcome::Ok(())
     };
-    let late = |broker| peer.send(broker, "T", "late");
-    let (first, second, third, neighbour) = tokio::join!(late(a), late(b), late(c), neighbour);
+    let blocked_send = |broker| peer.send(broker, "T", "late");
+    let (first, second, third, neighbour) = tokio::join!(blocked_send(a), blocked_send(b), blocked_send(c), neighbour);
     neighbour?;
     assert_eq!([first?, second?, third?], [QueueOffset(1); 3]);
     running.stop().await;
@@ -237,20 +237,20 @@ async fn a_disk_that_hangs_holds_up_nobody_elses_brokers() -> Outcome<()> {
 }
 
 #[test]
-fn exit_codes_say_how_it_went() -> Outcome<()> {
+fn exit_codes_distinguish_success_startup_failure_and_bad_config() -> Outcome<()> {
     let mut healthy = Child::start(1)?;
     assert!(healthy.wait_until_ready()?.contains("1 of 1 brokers serve"));
     assert_eq!(healthy.stop()?.code(), Some(0));
 
     // Not one broker starts: nobody would notice a process without brokers.
     let port = free_port();
-    let taken = TcpListener::bind(("127.0.0.1", port))?;
-    let mut alone = Child::start_with(&broker_table("a", port))?;
-    assert!(alone.wait_until_ready()?.contains("DefaultCluster_a_0 failed: "));
-    assert_eq!(alone.ended()?.code(), Some(2));
-    drop(taken);
+    let occupied_port = TcpListener::bind(("127.0.0.1", port))?;
+    let mut failing = Child::start_with(&broker_table("a", port))?;
+    assert!(failing.wait_until_ready()?.contains("DefaultCluster_a_0 failed: "));
+    assert_eq!(failing.wait_for_exit()?.code(), Some(2));
+    drop(occupied_port);
 
-    let bad = Child::start_with("[[broker]]\nbrokerNam = \"a\"\n")?;
-    assert_eq!(bad.ended()?.code(), Some(1));
+    let misconfigured = Child::start_with("[[broker]]\nbrokerNam = \"a\"\n")?;
+    assert_eq!(misconfigured.wait_for_exit()?.code(), Some(1));
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqcontainer::config::{Config, summary};
 use mqcontainer::container::{environment, outside};
 use mqcontainer::controller;
-use mqcontainer::dispatch::{Dispatch, Opened};
+use mqcontainer::dispatch::{Dispatch, OpenPort};
 use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -20,24 +20,24 @@ use tempfile::TempDir;
 use crate::support::{Outcome, Peer, Running, free_port, until};
 
 /// A container with nothing but one of these Controllers.
-pub async fn start(folder: TempDir, addresses: &[String], number: usize) -> Outcome<Running> {
+pub async fn start(dir: TempDir, addresses: &[String], number: usize) -> Outcome<Running> {
     let peers: Vec<String> =
         addresses.iter().enumerate().map(|(number, address)| format!("n{number}-{address}")).collect();
-    let (admin, http, store) = (free_port(), free_port(), folder.path());
+    let (admin, http, store) = (free_port(), free_port(), dir.path());
     let text = format!(
         "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n[http]\nlisten = \"127.0.0.1:{http}\"\n\
          [controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{number}\"\ncontrollerStorePath = {store:?}"
     );
-    Running::from_text(folder, &text, (admin, 0), |env| env).await
+    Running::from_text(dir, &text, (admin, 0), |env| env).await
 }
 
-async fn shows(running: &Running, path: &str, status: u16, text: &str) {
-    until(text, || async { running.page(path).await.is_ok_and(|page| page.0 == status && page.1.contains(text)) })
+async fn until_endpoint_contains(running: &Running, path: &str, status: u16, text: &str) {
+    until(text, || async { running.page(path).await.is_ok_and(|response| response.0 == status && response.1.contains(text)) })
         .await;
 }
 
 /// Makes a broker name known to whichever of them leads.
-async fn apply(addresses: &[String], name: &str) {
+async fn apply_broker_id(addresses: &[String], name: &str) {
     let mut command = Command { code: request::CONTROLLER_APPLY_BROKER_ID, ..Command::default() };
     ApplyBrokerIdRequest { cluster_name: "c", broker_name: name, broker_id: BrokerId(1), check_code: "x" }
         .encode(&mut command.ext);
@@ -54,42 +54,42 @@ async fn apply(addresses: &[String], name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_controllers_go_on_while_each_is_restarted() -> Outcome<()> {
+async fn three_controllers_stay_available_during_a_rolling_restart() -> Outcome<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let mut all = vec![start(TempDir::new()?, &addresses, 0).await?];
-    shows(&all[0], "/readyz", 503, "Controller n0 of controller has no leader").await;
+    let mut controllers = vec![start(TempDir::new()?, &addresses, 0).await?];
+    until_endpoint_contains(&controllers[0], "/readyz", 503, "Controller n0 of controller has no leader").await;
     for number in 1..3 {
-        all.push(start(TempDir::new()?, &addresses, number).await?);
+        controllers.push(start(TempDir::new()?, &addresses, number).await?);
     }
-    for running in &all {
-        shows(running, "/readyz", 200, "in term").await;
+    for running in &controllers {
+        until_endpoint_contains(running, "/readyz", 200, "in term").await;
     }
     for number in 0..3 {
-        let folder = all.remove(number).stop().await;
-        apply(&addresses, &format!("broker-{number}")).await;
-        all.insert(number, start(folder, &addresses, number).await?);
-        shows(&all[number], "/brokers", 200, &format!("broker-{number}")).await;
+        let dir = controllers.remove(number).stop().await;
+        apply_broker_id(&addresses, &format!("broker-{number}")).await;
+        controllers.insert(number, start(dir, &addresses, number).await?);
+        until_endpoint_contains(&controllers[number], "/brokers", 200, &format!("broker-{number}")).await;
     }
     let labels = format!(r#"address="{}",group="controller",peer_id="n0""#, addresses[0]);
-    shows(&all[0], "/metrics", 200, &format!("\nrole{{{labels}}} ")).await;
-    shows(&all[0], "/metrics", 200, &format!(r#"active_broker_num{{{labels},cluster="c",broker_set="broker-0"}} 0"#))
+    until_endpoint_contains(&controllers[0], "/metrics", 200, &format!("\nrole{{{labels}}} ")).await;
+    until_endpoint_contains(&controllers[0], "/metrics", 200, &format!(r#"active_broker_num{{{labels},cluster="c",broker_set="broker-0"}} 0"#))
         .await;
-    shows(&all[0], "/metrics", 200, &format!(r#"request_total{{{labels},request_type="CONTROLLER_APPLY_BROKER_ID""#))
+    until_endpoint_contains(&controllers[0], "/metrics", 200, &format!(r#"request_total{{{labels},request_type="CONTROLLER_APPLY_BROKER_ID""#))
         .await;
-    for running in all {
+    for running in controllers {
         running.stop().await;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_port_that_refuses_means_death_only_if_it_has_accepted() -> Outcome<()> {
+async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable_before() -> Outcome<()> {
     let [controller, mapped, killed] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let running = start(TempDir::new()?, std::slice::from_ref(&controller), 0).await?;
-    shows(&running, "/readyz", 200, "leads").await;
+    until_endpoint_contains(&running, "/readyz", 200, "leads").await;
     // One that was just elected may still refuse.
-    apply(std::slice::from_ref(&controller), "first").await;
-    let (peer, port) = (Peer::new(), tokio::net::TcpListener::bind(&killed).await?);
+    apply_broker_id(std::slice::from_ref(&controller), "first").await;
+    let (peer, listener) = (Peer::new(), tokio::net::TcpListener::bind(&killed).await?);
     for (name, address) in [("mapped", &mapped), ("killed", &killed)] {
         for code in [request::CONTROLLER_APPLY_BROKER_ID, request::BROKER_HEARTBEAT] {
             let mut command = Command { code, ..Command::default() };
@@ -102,16 +102,16 @@ async fn a_port_that_refuses_means_death_only_if_it_has_accepted() -> Outcome<()
         }
     }
     // The Controller hangs up when it has taken note.
-    port.accept().await?.0.readable().await?;
-    drop(port);
+    listener.accept().await?.0.readable().await?;
+    drop(listener);
     peer.hang_up(&controller);
-    let alive = |name: &str, count: u8| {
+    let active_brokers_line = |name: &str, count: u8| {
         format!(
             r#"active_broker_num{{address="{controller}",group="controller",peer_id="n0",cluster="c",broker_set="{name}"}} {count}"#
         )
     };
-    shows(&running, "/metrics", 200, &alive("killed", 0)).await;
-    shows(&running, "/metrics", 200, &alive("mapped", 1)).await;
+    until_endpoint_contains(&running, "/metrics", 200, &active_brokers_line("killed", 0)).await;
+    until_endpoint_contains(&running, "/metrics", 200, &active_brokers_line("mapped", 1)).await;
     running.stop().await;
     Ok(())
 }
@@ -131,7 +131,7 @@ impl Clock for FaultyClock {
 }
 
 /// The Controller of this file without a container, so that nobody else reads its clock.
-async fn start_bare(conf: &Path, panics: &Arc<AtomicBool>) -> Outcome<(controller::Handle, Opened)> {
+async fn start_without_container(conf: &Path, panics: &Arc<AtomicBool>) -> Outcome<(controller::Handle, OpenPort)> {
     let (config, _) = Config::load(conf, &std::fs::read(conf)?, &outside())?;
     let clock = Arc::new(FaultyClock(SystemClock::new(), Arc::clone(panics)));
     let (env, transport) = (Env { clock, ..environment(&config.container)? }, Transport::new(Limits::default()));
@@ -151,16 +151,16 @@ fn write_conf(conf: &Path) -> Outcome<[String; 1]> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_controller_that_panics_starts_again_with_what_it_has_answered() -> Outcome<()> {
-    let (folder, panics) = (TempDir::new()?, Arc::default());
-    let conf = folder.path().join("controller.conf");
+async fn a_controller_restarts_after_a_panic_with_its_acknowledged_state() -> Outcome<()> {
+    let (dir, panics) = (TempDir::new()?, Arc::default());
+    let conf = dir.path().join("controller.conf");
     let address = write_conf(&conf)?;
-    let (handle, _port) = start_bare(&conf, &panics).await?;
-    apply(&address, "a").await;
+    let (handle, _port) = start_without_container(&conf, &panics).await?;
+    apply_broker_id(&address, "a").await;
     let term = handle.status().raft.term;
     panics.store(true, Ordering::SeqCst);
     until("it has panicked", || async { !panics.load(Ordering::SeqCst) }).await;
-    apply(&address, "b").await;
+    apply_broker_id(&address, "b").await;
     let status = handle.status();
     assert!(handle.is_running() && status.raft.term > term, "{status:?}");
     assert_eq!(status.groups.iter().map(|group| &group.name).collect::<Vec<_>>(), ["a", "b"]);
@@ -170,10 +170,10 @@ async fn a_controller_that_panics_starts_again_with_what_it_has_answered() -> Ou
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_key_is_written_to_config_store_path() -> Outcome<()> {
-    let folder = TempDir::new()?;
-    let conf = folder.path().join("controller.conf");
+    let dir = TempDir::new()?;
+    let conf = dir.path().join("controller.conf");
     let ([address], before) = (write_conf(&conf)?, std::fs::read_to_string(&conf)?);
-    let (handle, _port) = start_bare(&conf, &Arc::default()).await?;
+    let (handle, _port) = start_without_container(&conf, &Arc::default()).await?;
     let update = async |line: &str| {
         let (code, body) = (request::UPDATE_CONTROLLER_CONFIG, line.as_bytes().to_vec().into());
         Peer::new().call(&address, Command { code, body, ..Command::default() }).await
@@ -195,25 +195,25 @@ async fn a_changed_key_is_written_to_config_store_path() -> Outcome<()> {
 }
 
 #[test]
-fn javas_files_are_taken_as_they_are() {
+fn java_controller_config_files_load_unchanged() {
     let check = |text: &str, expected: &str| {
-        let said = match Config::load(Path::new("x.conf"), text.as_bytes(), &outside()) {
+        let output = match Config::load(Path::new("x.conf"), text.as_bytes(), &outside()) {
             Ok((config, _)) => summary(&config),
             Err(errors) => errors.to_string(),
         };
-        assert!(said.starts_with(expected), "{text}\n{said}");
+        assert!(output.starts_with(expected), "{text}\n{output}");
     };
-    let three = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
-    let (second, alone) = (format!("{three}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
-    check(&second, alone);
-    check(&format!("{second}scanNotActiveBrokerInterval=500\nmetricsExporterType=PROM"), alone);
-    let inside = format!("{second}enableControllerInNamesrv = true\nmetricsExporterType=PROM\n");
-    check(&format!("{inside}listenPort = 9886"), &format!("namesrv     0.0.0.0:9886\n{alone}"));
-    check(&format!("{second}enableControllerInNamesrv = false"), "namesrv     0.0.0.0:9876\nregisters");
+    let three_peers = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
+    let (second_member, standalone_summary) = (format!("{three_peers}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
+    check(&second_member, standalone_summary);
+    check(&format!("{second_member}scanNotActiveBrokerInterval=500\nmetricsExporterType=PROM"), standalone_summary);
+    let in_namesrv = format!("{second_member}enableControllerInNamesrv = true\nmetricsExporterType=PROM\n");
+    check(&format!("{in_namesrv}listenPort = 9886"), &format!("namesrv     0.0.0.0:9886\n{standalone_summary}"));
+    check(&format!("{second_member}enableControllerInNamesrv = false"), "namesrv     0.0.0.0:9876\nregisters");
     check("controllerType=jRaft\njRaftServerId=localhost:9882", "controller  0.0.0.0:9772, n2 of jRaft-Controller");
-    check(&format!("{inside}listenPort = 9868"), "x.conf:2: port 9868");
-    check(&format!("{second}configStorePath = c.toml"), "x.conf:4: configStorePath is written as properties");
-    check(three, "x.conf:1: controllerDLegerSelfId is missing");
-    check(&format!("{three}controllerDLegerSelfId = n7"), "x.conf:3: controllerDLegerSelfId = n7 is not among");
+    check(&format!("{in_namesrv}listenPort = 9868"), "x.conf:2: port 9868");
+    check(&format!("{second_member}configStorePath = c.toml"), "x.conf:4: configStorePath is written as properties");
+    check(three_peers, "x.conf:1: controllerDLegerSelfId is missing");
+    check(&format!("{three_peers}controllerDLegerSelfId = n7"), "x.conf:3: controllerDLegerSelfId = n7 is not among");
     check("controllerDLegerPeers = n0-a:1;n0-b:1", "x.conf:1: controllerDLegerPeers has the number 0");
 }

@@ -41,61 +41,61 @@ impl Producer<'_> {
     }
 
     /// All of it is there in order; a message that was sent twice because its answer was lost may be there twice.
-    async fn check(&self) {
+    async fn assert_all_readable(&self) {
         // As by any client: the term of a new leader may not be open yet, and on a busy machine another one may follow it.
-        let found = RefCell::new(Vec::<String>::new());
+        let received = RefCell::new(Vec::<String>::new());
         until("the leader gives all messages out", || async {
             let Some(leader) = self.leader().await else { return false };
-            let from = QueueOffset(i64::try_from(found.borrow().len()).unwrap());
-            let more = self.peer.pull(&leader, TOPIC, from).await.unwrap_or_default();
-            found.borrow_mut().extend(more);
-            found.borrow().last() == self.acknowledged.last()
+            let from = QueueOffset(i64::try_from(received.borrow().len()).unwrap());
+            let batch = self.peer.pull(&leader, TOPIC, from).await.unwrap_or_default();
+            received.borrow_mut().extend(batch);
+            received.borrow().last() == self.acknowledged.last()
         })
         .await;
-        let mut once = found.take();
-        once.dedup();
-        assert_eq!(once, self.acknowledged);
+        let mut deduplicated = received.take();
+        deduplicated.dedup();
+        assert_eq!(deduplicated, self.acknowledged);
     }
 }
 
 /// `dledger` of each member of the group on this page of /brokers.
-async fn standings(running: &Running) -> Outcome<BTreeMap<i64, Value>> {
-    let (_, page) = running.page("/brokers").await?;
-    let page: Value = serde_json::from_str(&page)?;
-    let brokers = page["brokers"].as_array().ok_or("no list")?.iter();
-    let of_group = brokers.filter(|broker| broker["name"] == "g");
-    Ok(of_group.map(|broker| (broker["id"].as_i64().unwrap_or(-1), broker["dledger"].clone())).collect())
+async fn member_statuses(running: &Running) -> Outcome<BTreeMap<i64, Value>> {
+    let (_, body) = running.page("/brokers").await?;
+    let body: Value = serde_json::from_str(&body)?;
+    let brokers = body["brokers"].as_array().ok_or("no list")?.iter();
+    let members = brokers.filter(|broker| broker["name"] == "g");
+    Ok(members.map(|broker| (broker["id"].as_i64().unwrap_or(-1), broker["dledger"].clone())).collect())
 }
 
 /// Waits until all members there are agree on who leads, and says who.
-async fn leader_of(running: &[&Running], members: usize) -> i64 {
+async fn agreed_leader(running: &[&Running], members: usize) -> i64 {
     let mut leader = -1;
-    let known = &mut leader;
-    let deadline = async {
+    let leader_slot = &mut leader;
+    let polling = async {
         loop {
-            let mut all = BTreeMap::new();
-            for one in running {
-                all.extend(standings(one).await.unwrap_or_default());
+            let mut statuses = BTreeMap::new();
+            for member_container in running {
+                statuses.extend(member_statuses(member_container).await.unwrap_or_default());
             }
-            let leads = all.iter().find(|(_, standing)| standing["role"] == "leader").map(|(id, _)| *id);
-            let agreed = leads.filter(|id| all.values().all(|standing| standing["leader"] == format!("n{id}")));
-            if let (Some(id), true) = (agreed, all.len() == members) {
-                *known = id;
+            let claimed_leader = statuses.iter().find(|(_, status)| status["role"] == "leader").map(|(id, _)| *id);
+            let agreed = claimed_leader.filter(|id| statuses.values().all(|status| status["leader"] == format!("n{id}")));
+            if let (Some(id), true) = (agreed, statuses.len() == members) {
+                *leader_slot = id;
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(crate::support::DEADLINE, deadline).await.is_ok(), "no leader that all know");
+    assert!(tokio::time::timeout(crate::support::DEADLINE, polling).await.is_ok(), "no leader that all know");
     leader
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_removed_and_comes_back() -> Outcome<()> {
-    let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let tables = member_tables("g", &ports, folder.path());
+async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> Outcome<()> {
+    let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
+    let tables = member_tables("g", &ports, dir.path());
     let other = broker_table("other", free_port());
-    let running = Running::start_in(folder, &(tables.concat() + &other), |env| env).await?;
+    let running = Running::start_in(dir, &(tables.concat() + &other), |env| env).await?;
     let peer = Peer::new();
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged: Vec::new() };
     producer.send(20).await;
@@ -104,9 +104,9 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
     // Java's ids: the leader is 0, the others have the number of their dLegerSelfId and one more.
     let route = || async { peer.route_data(&running.namesrv, TOPIC).await };
     until("all are registered", || async {
-        let leader = leader_of(&[&running], 3).await;
-        let known = route().await.ok().and_then(|route| route.broker_datas.into_iter().next());
-        known.is_some_and(|group| {
+        let leader = agreed_leader(&[&running], 3).await;
+        let broker_data = route().await.ok().and_then(|route| route.broker_datas.into_iter().next());
+        broker_data.is_some_and(|group| {
             let expected = (0..3).map(|id| (if id == leader { 0 } else { id + 1 }, address(id)));
             group.broker_addrs == expected.collect()
         })
@@ -119,21 +119,21 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
     }
 
     // Nothing happens to the group but messages, and what operators see follows.
-    let leader = leader_of(&[&running], 3).await;
-    let committed = async || standings(&running).await.ok()?.get(&leader)?["committed"].as_i64();
+    let leader = agreed_leader(&[&running], 3).await;
+    let committed = async || member_statuses(&running).await.ok()?.get(&leader)?["committed"].as_i64();
     let before = committed().await;
     producer.send(5).await;
     until("the commit offset is that of now", || async { before.is_some() && committed().await > before }).await;
 
     // A second time it is somebody else's turn.
     for _ in 0..2 {
-        let leader = leader_of(&[&running], 3).await;
+        let leader = agreed_leader(&[&running], 3).await;
         let removed = peer.remove_broker_id(&running.admin, "g", leader).await?;
         assert_eq!(removed.code, 0);
         producer.send(20).await;
-        let next = leader_of(&[&running], 2).await;
+        let next = agreed_leader(&[&running], 2).await;
         assert_ne!(next, leader);
-        producer.check().await;
+        producer.assert_all_readable().await;
         let conf = running.file("back.conf");
         let text = tables[usize::try_from(leader)?].replace("[[broker]]", "").replace('"', "");
         std::fs::write(&conf, format!("brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n{text}"))?;
@@ -141,16 +141,16 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
         assert_eq!(added.code, 0);
         producer.send(5).await;
     }
-    let twice = peer.add_broker(&running.admin, &running.file("back.conf")).await?;
-    assert_eq!(twice.code, 1, "{:?}", twice.remark);
-    let nobody = peer.remove_broker_id(&running.admin, "g", 3).await?;
-    assert!(nobody.remark.unwrap_or_default().starts_with("Broker not exist"));
+    let duplicate = peer.add_broker(&running.admin, &running.file("back.conf")).await?;
+    assert_eq!(duplicate.code, 1, "{:?}", duplicate.remark);
+    let unknown_member = peer.remove_broker_id(&running.admin, "g", 3).await?;
+    assert!(unknown_member.remark.unwrap_or_default().starts_with("Broker not exist"));
     running.stop().await;
     Ok(())
 }
 
-fn spread(folder: &Path, ports: (u16, u16), table: &str, namesrv: Option<&str>) -> String {
-    let text = configuration(folder, ports.0, ports.1, table);
+fn container_config(dir: &Path, ports: (u16, u16), table: &str, namesrv: Option<&str>) -> String {
+    let text = configuration(dir, ports.0, ports.1, table);
     match namesrv {
         Some(address) => text.replacen("[container]", &format!("[container]\nnamesrvAddr = \"{address}\""), 1),
         None => text,
@@ -158,80 +158,80 @@ fn spread(folder: &Path, ports: (u16, u16), table: &str, namesrv: Option<&str>) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_in_three_containers_goes_on_when_the_container_of_its_leader_stops_and_when_it_is_back() -> Outcome<()>
+async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container() -> Outcome<()>
 {
-    let folders: [TempDir; 3] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
+    let dirs: [TempDir; 3] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
     let brokers = [free_port(), free_port(), free_port()];
-    let own = [(free_port(), free_port()), (free_port(), free_port()), (free_port(), free_port())];
+    let own_ports = [(free_port(), free_port()), (free_port(), free_port()), (free_port(), free_port())];
     // The NameServer of a fourth container never stops.
-    let names = Running::start("").await?;
+    let namesrv = Running::start("").await?;
     let tables: Vec<String> =
-        (0..3).map(|at| member_tables("g", &brokers, folders[at].path()).swap_remove(at)).collect();
-    let mut texts = Vec::new();
+        (0..3).map(|index| member_tables("g", &brokers, dirs[index].path()).swap_remove(index)).collect();
+    let mut configs = Vec::new();
     let mut containers: Vec<Option<Running>> = Vec::new();
-    for (at, folder) in folders.into_iter().enumerate() {
-        texts.push(spread(folder.path(), own[at], &tables[at], Some(&names.namesrv)));
-        containers.push(Some(Running::from_text(folder, &texts[at], own[at], |env| env).await?));
+    for (index, dir) in dirs.into_iter().enumerate() {
+        configs.push(container_config(dir.path(), own_ports[index], &tables[index], Some(&namesrv.namesrv)));
+        containers.push(Some(Running::from_text(dir, &configs[index], own_ports[index], |env| env).await?));
     }
     let peer = Peer::new();
-    let mut producer = Producer { peer: &peer, namesrv: &names.namesrv, acknowledged: Vec::new() };
+    let mut producer = Producer { peer: &peer, namesrv: &namesrv.namesrv, acknowledged: Vec::new() };
     producer.send(20).await;
     for _ in 0..2 {
         let all: Vec<&Running> = containers.iter().flatten().collect();
         // The vote of a new member that has not copied the log yet counts only with everybody's.
-        for one in &all {
-            until("it has the log", || async { one.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+        for member_container in &all {
+            until("it has the log", || async { member_container.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
                 .await;
         }
-        let leader = usize::try_from(leader_of(&all, 3).await)?;
+        let leader = usize::try_from(agreed_leader(&all, 3).await)?;
         until("one stream to each of the others", || async {
             let metrics = all[0].page("/metrics").await;
-            metrics.is_ok_and(|(_, page)| page.contains("mqcontainer_members_streams 2"))
+            metrics.is_ok_and(|(_, body)| body.contains("mqcontainer_members_streams 2"))
         })
         .await;
-        let folder = containers[leader].take().ok_or("it is there")?.stop().await;
+        let dir = containers[leader].take().ok_or("it is there")?.stop().await;
         producer.send(20).await;
         let others: Vec<&Running> = containers.iter().flatten().collect();
-        leader_of(&others, 2).await;
-        producer.check().await;
-        containers[leader] = Some(Running::from_text(folder, &texts[leader], own[leader], |env| env).await?);
+        agreed_leader(&others, 2).await;
+        producer.assert_all_readable().await;
+        containers[leader] = Some(Running::from_text(dir, &configs[leader], own_ports[leader], |env| env).await?);
         producer.send(5).await;
     }
     for container in containers.into_iter().flatten() {
         container.stop().await;
     }
-    names.stop().await;
+    namesrv.stop().await;
     Ok(())
 }
 
 /// What docs/operations/backup.md says of a whole group's backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_lost_all_its_stores_goes_on_with_the_copy_of_one() -> Outcome<()> {
-    let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let tables = member_tables("g", &ports, folder.path()).concat();
-    let running = Running::start_in(folder, &tables, |env| env).await?;
+async fn a_group_is_restored_from_the_backup_of_one_member() -> Outcome<()> {
+    let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
+    let tables = member_tables("g", &ports, dir.path()).concat();
+    let running = Running::start_in(dir, &tables, |env| env).await?;
     let peer = Peer::new();
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged: Vec::new() };
     producer.send(20).await;
     let acknowledged = producer.acknowledged;
-    let copied = leader_of(&[&running], 3).await;
-    let folder = running.stop().await;
+    let backup_id = agreed_leader(&[&running], 3).await;
+    let dir = running.stop().await;
 
-    let store = |id: i64| folder.path().join(format!("g-{id}"));
-    std::fs::remove_file(store(copied).join("raftState"))?;
-    std::fs::remove_dir_all(store(copied).join("owner"))?;
-    for lost in (0..3).filter(|id| *id != copied) {
+    let store = |id: i64| dir.path().join(format!("g-{id}"));
+    std::fs::remove_file(store(backup_id).join("raftState"))?;
+    std::fs::remove_dir_all(store(backup_id).join("owner"))?;
+    for lost in (0..3).filter(|id| *id != backup_id) {
         std::fs::remove_dir_all(store(lost))?;
-        let copy = std::process::Command::new("cp").arg("-a").args([store(copied), store(lost)]).status()?;
+        let copy = std::process::Command::new("cp").arg("-a").args([store(backup_id), store(lost)]).status()?;
         assert!(copy.success());
     }
 
-    let running = Running::start_in(folder, &tables, |env| env).await?;
-    leader_of(&[&running], 3).await;
+    let running = Running::start_in(dir, &tables, |env| env).await?;
+    agreed_leader(&[&running], 3).await;
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged };
-    producer.check().await;
+    producer.assert_all_readable().await;
     producer.send(1).await;
-    producer.check().await;
+    producer.assert_all_readable().await;
     running.stop().await;
     Ok(())
 }

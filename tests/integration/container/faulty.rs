@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
 use crate::support::DEADLINE;
-use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, SystemDisk, Volume};
+use mqcontainer::env::{DeviceId, Disk, DiskSpace, DirEntry, File, LockGuard, OpenMode, SystemDisk, Volume};
 
 /// What the disk does wrong.
 #[derive(Default)]
@@ -27,35 +27,35 @@ pub struct Faults {
     pub is_cold: AtomicBool,
     /// Locking, writing and syncing wait.
     stuck: Mutex<bool>,
-    moved: Condvar,
+    stuck_changed: Condvar,
     /// How many do.
-    waiting: AtomicUsize,
+    blocked_calls: AtomicUsize,
 }
 
 impl Faults {
     /// The disk hangs from now on, or no longer.
     pub fn set_stuck(&self, stuck: bool) {
         *self.stuck.lock().unwrap() = stuck;
-        self.moved.notify_all();
+        self.stuck_changed.notify_all();
     }
 
     /// Calls that hang.
-    pub fn waiting(&self) -> usize {
-        self.waiting.load(Ordering::SeqCst)
+    pub fn blocked_calls(&self) -> usize {
+        self.blocked_calls.load(Ordering::SeqCst)
     }
 
-    fn wait(&self) {
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        let waited = self.moved.wait_timeout_while(self.stuck.lock().unwrap(), DEADLINE, |stuck| *stuck);
+    fn block_while_stuck(&self) {
+        self.blocked_calls.fetch_add(1, Ordering::SeqCst);
+        let waited = self.stuck_changed.wait_timeout_while(self.stuck.lock().unwrap(), DEADLINE, |stuck| *stuck);
         let timed_out = waited.unwrap().1.timed_out();
-        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        self.blocked_calls.fetch_sub(1, Ordering::SeqCst);
         // The test itself may be among those that wait for a thread.
         assert!(!timed_out, "the disk was to hang for a moment");
     }
 }
 
 pub struct FaultyDisk {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     pub faults: Arc<Faults>,
 }
 
@@ -73,8 +73,8 @@ impl Volume for FaultyVolume {
         self.volume.sync()
     }
 
-    fn stands_for_files(&self) -> bool {
-        self.volume.stands_for_files()
+    fn can_replace_file_syncs(&self) -> bool {
+        self.volume.can_replace_file_syncs()
     }
 }
 
@@ -86,7 +86,7 @@ struct FaultyFile {
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let file = SystemDisk.open(path, mode)?;
-        if !path.starts_with(&self.folder) {
+        if !path.starts_with(&self.dir) {
             return Ok(file);
         }
         Ok(Arc::new(FaultyFile { file, faults: Arc::clone(&self.faults) }))
@@ -97,10 +97,10 @@ impl Disk for FaultyDisk {
     }
 
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
-        if path.starts_with(&self.folder) && self.faults.replaces_fail.load(Ordering::SeqCst) {
+        if path.starts_with(&self.dir) && self.faults.replaces_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
         }
-        if path.starts_with(&self.folder) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
+        if path.starts_with(&self.dir) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(300));
         }
         SystemDisk.replace(path, content, keep_previous)
@@ -118,7 +118,7 @@ impl Disk for FaultyDisk {
         SystemDisk.create_dir(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         SystemDisk.list(path)
     }
 
@@ -135,24 +135,24 @@ impl Disk for FaultyDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        let full = path.starts_with(&self.folder) && self.faults.is_full.load(Ordering::SeqCst);
+        let full = path.starts_with(&self.dir) && self.faults.is_full.load(Ordering::SeqCst);
         if full { Ok(DiskSpace { total: 100, available: 1 }) } else { SystemDisk.space(path) }
     }
 
     /// The folder is a disk of its own.
     fn device(&self, path: &Path) -> io::Result<DeviceId> {
-        if path.starts_with(&self.folder) { Ok(DeviceId(u64::MAX)) } else { SystemDisk.device(path) }
+        if path.starts_with(&self.dir) { Ok(DeviceId(u64::MAX)) } else { SystemDisk.device(path) }
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        if path.starts_with(&self.folder) {
-            self.faults.wait();
+        if path.starts_with(&self.dir) {
+            self.faults.block_while_stuck();
         }
         SystemDisk.lock(path)
     }
 
-    fn lock_folder(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        SystemDisk.lock_folder(path)
+    fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        SystemDisk.lock_dir(path)
     }
 }
 
@@ -166,7 +166,7 @@ impl File for FaultyFile {
     }
 
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
-        self.faults.wait();
+        self.faults.block_while_stuck();
         assert!(!self.faults.writes_panic.load(Ordering::SeqCst), "injected panic");
         if self.faults.writes_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
@@ -175,7 +175,7 @@ impl File for FaultyFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.faults.wait();
+        self.faults.block_while_stuck();
         if self.faults.syncs_fail.load(Ordering::SeqCst) {
             Err(io::Error::other("injected by the test"))
         } else {

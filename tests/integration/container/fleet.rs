@@ -22,13 +22,13 @@ use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_p
 pub const SIZE: usize = 3;
 
 /// As Java's integration tests set them, with shorter times, and a longer one for slaves that sync a table.
-const GROUP: &str = "brokerClusterName = \"DefaultCluster\"\ntotalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 1\n\
+const GROUP_CONFIG: &str = "brokerClusterName = \"DefaultCluster\"\ntotalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 1\n\
     enableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\nslaveReadEnable = true\nlockInStrictMode = true\n\
     brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\nslaveTimeout = 20000\n";
 
 /// How the brokers of a fleet differ from the usual.
 #[derive(Clone, Copy)]
-pub struct Settings {
+pub struct FleetSettings {
     /// `enableAutoInSyncReplicas`.
     pub auto_in_sync: bool,
     /// `enableRemoteEscape`.
@@ -37,36 +37,36 @@ pub struct Settings {
 
 pub struct Fleet {
     pub peer: Peer,
-    pub names: Running,
+    pub namesrv_container: Running,
     containers: [Option<Running>; SIZE],
-    texts: [String; SIZE],
+    configs: [String; SIZE],
     ports: [(u16, u16); SIZE],
     brokers: BTreeMap<(usize, usize), u16>,
     stopped: BTreeMap<usize, TempDir>,
 }
 
 impl Fleet {
-    pub async fn start(settings: Settings) -> Outcome<Fleet> {
-        let (folder, ports) = (tempfile::tempdir()?, (free_port(), free_port()));
-        let text = configuration(folder.path(), ports.0, ports.1, "");
+    pub async fn start(settings: FleetSettings) -> Outcome<Fleet> {
+        let (dir, ports) = (tempfile::tempdir()?, (free_port(), free_port()));
+        let text = configuration(dir.path(), ports.0, ports.1, "");
         let text = text.replacen("[namesrv]", "[namesrv]\nsupportActingMaster = true", 1);
-        let names = Running::from_text(folder, &text, ports, |env| env).await?;
+        let namesrv_container = Running::from_text(dir, &text, ports, |env| env).await?;
         let brokers: BTreeMap<(usize, usize), u16> =
             (0..SIZE * SIZE).map(|number| ((number / SIZE, number % SIZE), free_port())).collect();
         let mut fleet = Fleet {
             peer: Peer::new(),
-            names,
+            namesrv_container,
             containers: [const { None }; SIZE],
-            texts: Default::default(),
+            configs: Default::default(),
             ports: std::array::from_fn(|_| (free_port(), free_port())),
             brokers,
             stopped: BTreeMap::new(),
         };
         for container in 0..SIZE {
-            let folder = tempfile::tempdir()?;
-            fleet.texts[container] = fleet.text(container, folder.path(), settings);
-            fleet.stopped.insert(container, folder);
-            fleet.bring_back(container).await?;
+            let dir = tempfile::tempdir()?;
+            fleet.configs[container] = fleet.container_config(container, dir.path(), settings);
+            fleet.stopped.insert(container, dir);
+            fleet.start_container(container).await?;
         }
         for group in 0..SIZE {
             fleet.until_members(group, SIZE).await;
@@ -74,34 +74,34 @@ impl Fleet {
         Ok(fleet)
     }
 
-    fn text(&self, container: usize, folder: &Path, settings: Settings) -> String {
+    fn container_config(&self, container: usize, dir: &Path, settings: FleetSettings) -> String {
         let table = |id: usize| {
             let group = (container + SIZE - id) % SIZE;
             let role = if id == 0 { "SYNC_MASTER" } else { "SLAVE" };
-            let own = format!("brokerId = {id}\nbrokerRole = \"{role}\"\n");
-            let asked = format!(
+            let identity = format!("brokerId = {id}\nbrokerRole = \"{role}\"\n");
+            let feature_flags = format!(
                 "enableAutoInSyncReplicas = {}\nenableRemoteEscape = {}\n",
                 settings.auto_in_sync, settings.remote_escape
             );
-            let store = format!("storePathRootDir = \"{}\"\n", folder.join(format!("g{group}-{id}")).display());
-            broker_table(&name(group), self.brokers[&(group, id)]) + &own + GROUP + &asked + &store
+            let store = format!("storePathRootDir = \"{}\"\n", dir.join(format!("g{group}-{id}")).display());
+            broker_table(&group_name(group), self.brokers[&(group, id)]) + &identity + GROUP_CONFIG + &feature_flags + &store
         };
         let tables: String = (0..SIZE).map(table).collect();
-        let text = configuration(folder, self.ports[container].0, self.ports[container].1, &tables);
-        let names = format!("[container]\nnamesrvAddr = \"{}\"", self.names.namesrv);
+        let text = configuration(dir, self.ports[container].0, self.ports[container].1, &tables);
+        let namesrv_setting = format!("[container]\nnamesrvAddr = \"{}\"", self.namesrv_container.namesrv);
         // The NameServer is elsewhere: this container's own would not know the other two.
         let (head, rest) = text.split_once("[namesrv]").unwrap_or((&text, ""));
         let rest = rest.split_once("[defaults]").map_or("", |(_, rest)| rest);
-        format!("{head}[defaults]{rest}").replacen("[container]", &names, 1)
+        format!("{head}[defaults]{rest}").replacen("[container]", &namesrv_setting, 1)
     }
 
     /// The configuration of a broker as a file of Java's.
     pub fn conf(&self, group: usize, id: usize) -> Outcome<PathBuf> {
         let container = (group + id) % SIZE;
-        let head = format!("brokerName = \"{}\"\n", name(group));
-        let of = |table: &&str| table.trim_start().starts_with(&head);
-        let table = self.texts[container].split("[[broker]]").find(of).ok_or("no such broker")?;
-        let file = self.container(container).file(&format!("{}-{id}.conf", name(group)));
+        let head = format!("brokerName = \"{}\"\n", group_name(group));
+        let is_match = |table: &&str| table.trim_start().starts_with(&head);
+        let table = self.configs[container].split("[[broker]]").find(is_match).ok_or("no such broker")?;
+        let file = self.container(container).file(&format!("{}-{id}.conf", group_name(group)));
         std::fs::write(
             &file,
             format!("brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n{}", table.replace('"', "")),
@@ -110,16 +110,16 @@ impl Fleet {
     }
 
     /// A container that is not there starts, with the stores it had.
-    pub async fn bring_back(&mut self, container: usize) -> Outcome<()> {
-        let folder = self.stopped.remove(&container).ok_or("it is there")?;
-        let running = Running::from_text(folder, &self.texts[container], self.ports[container], |env| env).await?;
+    pub async fn start_container(&mut self, container: usize) -> Outcome<()> {
+        let dir = self.stopped.remove(&container).ok_or("it is there")?;
+        let running = Running::from_text(dir, &self.configs[container], self.ports[container], |env| env).await?;
         running.container.settled().await;
         self.containers[container] = Some(running);
         Ok(())
     }
 
     /// A container stops.
-    pub async fn take_away(&mut self, container: usize) -> Outcome<()> {
+    pub async fn stop_container(&mut self, container: usize) -> Outcome<()> {
         let running = self.containers[container].take().ok_or("it is not there")?;
         self.stopped.insert(container, running.stop().await);
         Ok(())
@@ -138,14 +138,14 @@ impl Fleet {
     pub async fn members(&self, group: usize) -> Outcome<BTreeMap<i64, String>> {
         let mut command = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
         command.ext.set("clusterName", "DefaultCluster");
-        command.ext.set("brokerName", name(group));
-        let answer = self.peer.call(&self.names.namesrv, command).await?;
-        let body: BrokerMemberGroupBody = json::from_java(&answer.body.to_bytes())?;
+        command.ext.set("brokerName", group_name(group));
+        let response = self.peer.call(&self.namesrv_container.namesrv, command).await?;
+        let body: BrokerMemberGroupBody = json::from_java(&response.body.to_bytes())?;
         Ok(body.broker_member_group.broker_addrs)
     }
 
     pub async fn until_members(&self, group: usize, count: usize) {
-        until(&format!("{} has {count} members", name(group)), || async {
+        until(&format!("{} has {count} members", group_name(group)), || async {
             self.members(group).await.is_ok_and(|members| members.len() == count)
         })
         .await;
@@ -153,7 +153,7 @@ impl Fleet {
 
     /// Waits until the master of a group has so many slaves that have all of its log.
     pub async fn until_in_sync(&self, group: usize, slaves: i32) {
-        until(&format!("{} has {slaves} slaves in sync", name(group)), || async {
+        until(&format!("{} has {slaves} slaves in sync", group_name(group)), || async {
             self.peer.ha_status(&self.broker(group, 0)).await.is_ok_and(|status| {
                 status.in_sync_slave_nums == slaves && status.ha_connection_info.iter().all(|slave| slave.diff == 0)
             })
@@ -188,50 +188,50 @@ impl Fleet {
     }
 
     /// Whether a slave acts for its master, as the metrics of its container say.
-    pub async fn acts(&self, group: usize, id: usize) -> Outcome<bool> {
-        let (_, page) = self.container((group + id) % SIZE).page("/metrics").await?;
-        let (node, broker) = (format!("node_id=\"{}\"", name(group)), format!("broker_id=\"{id}\""));
-        let is_it =
+    pub async fn is_acting_master(&self, group: usize, id: usize) -> Outcome<bool> {
+        let (_, metrics) = self.container((group + id) % SIZE).page("/metrics").await?;
+        let (node, broker) = (format!("node_id=\"{}\"", group_name(group)), format!("broker_id=\"{id}\""));
+        let is_match =
             |line: &&str| line.starts_with("mqcontainer_acting{") && line.contains(&node) && line.contains(&broker);
-        Ok(page.lines().find(is_it).ok_or("no such slave")?.ends_with(" 1"))
+        Ok(metrics.lines().find(is_match).ok_or("no such slave")?.ends_with(" 1"))
     }
 
     /// The store of a broker whose container was taken away.
     pub fn store(&self, group: usize, id: usize) -> PathBuf {
-        self.stopped[&((group + id) % SIZE)].path().join(format!("{}-{id}", name(group)))
+        self.stopped[&((group + id) % SIZE)].path().join(format!("{}-{id}", group_name(group)))
     }
 
     pub async fn stop(mut self) -> Outcome<()> {
         for container in 0..SIZE {
             if self.containers[container].is_some() {
-                self.take_away(container).await?;
+                self.stop_container(container).await?;
             }
         }
-        self.names.stop().await;
+        self.namesrv_container.stop().await;
         Ok(())
     }
 }
 
 /// The name of a group.
-pub fn name(group: usize) -> String {
+pub fn group_name(group: usize) -> String {
     format!("g{group}")
 }
 
 /// The answer's `offset` field to a question about a queue 0.
-pub async fn offset_of(peer: &Peer, broker: &str, code: i32, topic: &str, group: &str) -> Outcome<Option<i64>> {
+pub async fn query_offset(peer: &Peer, broker: &str, code: i32, topic: &str, group: &str) -> Outcome<Option<i64>> {
     let mut command = Command { code, ..Command::default() };
     for (key, value) in [("topic", topic), ("queueId", "0"), ("consumerGroup", group)] {
         command.ext.set(key, value);
     }
-    let answer = peer.ask(broker, command).await?;
-    match answer.code {
-        response::SUCCESS => Ok(Some(answer.ext.get("offset").ok_or("no offset")?.parse()?)),
+    let response = peer.ask(broker, command).await?;
+    match response.code {
+        response::SUCCESS => Ok(Some(response.ext.get("offset").ok_or("no offset")?.parse()?)),
         _ => Ok(None),
     }
 }
 
 /// Commits the offset of a group in a queue 0.
-pub async fn commit(peer: &Peer, broker: &str, topic: &str, group: &str, offset: i64) -> Outcome<()> {
+pub async fn commit_offset(peer: &Peer, broker: &str, topic: &str, group: &str, offset: i64) -> Outcome<()> {
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
     let offset = offset.to_string();
     for (key, value) in [("topic", topic), ("queueId", "0"), ("consumerGroup", group), ("commitOffset", &offset)] {

@@ -15,21 +15,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::container::faulty::{Faults, FaultyDisk};
-use crate::container::slaves::{slave_table, until_equal};
+use crate::container::slaves::{slave_table, until_metadata_synced};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
 
 /// The values of a series on a page, of whoever has these labels.
-fn values(page: &str, name: &str, labels: &str) -> Vec<f64> {
-    let lines = page.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} "));
-    lines.filter(|(found, _)| found.contains(labels)).filter_map(|(_, value)| value.parse().ok()).collect()
+fn series_values(exposition: &str, name: &str, labels: &str) -> Vec<f64> {
+    let lines = exposition.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} "));
+    lines.filter(|(series_labels, _)| series_labels.contains(labels)).filter_map(|(_, value)| value.parse().ok()).collect()
 }
 
-async fn shown(running: &Running, name: &str, labels: &str) -> Vec<f64> {
-    running.page("/metrics").await.map(|(_, page)| values(&page, name, labels)).unwrap_or_default()
+async fn scrape_values(running: &Running, name: &str, labels: &str) -> Vec<f64> {
+    running.page("/metrics").await.map(|(_, exposition)| series_values(&exposition, name, labels)).unwrap_or_default()
 }
 
-pub async fn until_shown(running: &Running, name: &str, labels: &str, expected: &[f64]) {
-    until(&format!("{name} of {labels}: {expected:?}"), || async { shown(running, name, labels).await == expected })
+pub async fn until_metric_is(running: &Running, name: &str, labels: &str, expected: &[f64]) {
+    until(&format!("{name} of {labels}: {expected:?}"), || async { scrape_values(running, name, labels).await == expected })
         .await;
 }
 
@@ -38,26 +38,26 @@ fn heartbeat(client: &str, version: i32) -> Command {
     let subscription = SubscriptionData { topic: "T".into(), sub_string: "*".into(), ..SubscriptionData::default() };
     let data =
         ConsumerData { group_name: "g".into(), subscription_data_set: vec![subscription], ..ConsumerData::default() };
-    let beat = HeartbeatData { client_id: client.into(), consumer_data_set: vec![data], ..HeartbeatData::default() };
-    Command { code: request::HEART_BEAT, version, body: json::to_java(&beat).into(), ..Command::default() }
+    let heartbeat_data = HeartbeatData { client_id: client.into(), consumer_data_set: vec![data], ..HeartbeatData::default() };
+    Command { code: request::HEART_BEAT, version, body: json::to_java(&heartbeat_data).into(), ..Command::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn brokers_register_at_the_name_server_beside_them_without_a_socket() -> Outcome<()> {
+async fn brokers_register_with_the_in_process_name_server_without_a_socket() -> Outcome<()> {
     let running = Running::start(&broker_table("a", free_port())).await?;
-    until_shown(&running, "mqcontainer_nameserver_registered_brokers", "", &[1.0]).await;
+    until_metric_is(&running, "mqcontainer_nameserver_registered_brokers", "", &[1.0]).await;
     let port = "node_type=\"namesrv\"";
-    until_shown(&running, "mqcontainer_connections", port, &[1.0]).await;
-    until_shown(&running, "mqcontainer_reads_total", port, &[0.0]).await;
+    until_metric_is(&running, "mqcontainer_connections", port, &[1.0]).await;
+    until_metric_is(&running, "mqcontainer_reads_total", port, &[0.0]).await;
     running.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_is_counted_once_and_stays_without_consumers_and_without_the_master() -> Outcome<()> {
-    let (master, slave, folder) = (free_port(), free_port(), tempfile::tempdir()?);
-    let tables = broker_table("a", master) + &slave_table("a", 1, slave, folder.path());
-    let running = Running::start_in(folder, &tables, |env| env).await?;
+async fn lag_is_reported_once_even_without_consumers_or_a_master() -> Outcome<()> {
+    let (master, slave, dir) = (free_port(), free_port(), tempfile::tempdir()?);
+    let tables = broker_table("a", master) + &slave_table("a", 1, slave, dir.path());
+    let running = Running::start_in(dir, &tables, |env| env).await?;
     let [master, slave] = [master, slave].map(|port| format!("127.0.0.1:{port}"));
     let (sender, consumer) = (Peer::new(), Peer::new());
     for number in 0..3 {
@@ -72,31 +72,31 @@ async fn lag_is_counted_once_and_stays_without_consumers_and_without_the_master(
         running.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
-    until_shown(&running, lag, group, &[3.0]).await;
+    until_metric_is(&running, lag, group, &[3.0]).await;
     [&master, &slave].into_iter().for_each(|broker| consumer.hang_up(broker));
-    until_shown(&running, "rocketmq_consumer_connections", "consumer_group=\"g\"", &[]).await;
+    until_metric_is(&running, "rocketmq_consumer_connections", "consumer_group=\"g\"", &[]).await;
     sender.send(&master, "T", "another").await?;
-    until_shown(&running, lag, group, &[4.0]).await;
+    until_metric_is(&running, lag, group, &[4.0]).await;
 
     let mut commit = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
     for (key, value) in [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")] {
         commit.ext.set(key, value);
     }
     sender.call(&master, commit).await?;
-    until_shown(&running, lag, group, &[3.0]).await;
-    until_equal(&sender, &master, &slave).await;
+    until_metric_is(&running, lag, group, &[3.0]).await;
+    until_metadata_synced(&sender, &master, &slave).await;
     sender.remove_broker(&running.admin, "a").await?;
-    until_shown(&running, lag, group, &[3.0]).await;
+    until_metric_is(&running, lag, group, &[3.0]).await;
     running.stop().await;
     Ok(())
 }
 
 /// After a restart nothing of the log is in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_has_an_age_after_a_restart() -> Outcome<()> {
+async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> Outcome<()> {
     let (port, faults) = (free_port(), Arc::new(Faults::default()));
-    let disk = |folder: &std::path::Path| -> Arc<FaultyDisk> {
-        Arc::new(FaultyDisk { folder: folder.join("a"), faults: Arc::clone(&faults) })
+    let disk = |dir: &std::path::Path| -> Arc<FaultyDisk> {
+        Arc::new(FaultyDisk { dir: dir.join("a"), faults: Arc::clone(&faults) })
     };
     let running = Running::start(&broker_table("a", port)).await?;
     let (peer, broker) = (Peer::new(), format!("127.0.0.1:{port}"));
@@ -106,69 +106,69 @@ async fn what_waits_has_an_age_after_a_restart() -> Outcome<()> {
         commit.ext.set(key, value);
     }
     peer.call(&broker, commit).await?;
-    let folder = running.stop().await;
+    let dir = running.stop().await;
 
     faults.is_cold.store(true, Ordering::SeqCst);
-    let disk = disk(folder.path());
-    let running = Running::start_in(folder, &broker_table("a", port), |env| Env { disk, ..env }).await?;
+    let disk = disk(dir.path());
+    let running = Running::start_in(dir, &broker_table("a", port), |env| Env { disk, ..env }).await?;
     for name in ["rocketmq_consumer_lag_latency_milliseconds", "rocketmq_consumer_queueing_latency_milliseconds"] {
-        until(name, || async { shown(&running, name, "consumer_group=\"g\"").await.iter().any(|age| *age > 0.0) })
+        until(name, || async { scrape_values(&running, name, "consumer_group=\"g\"").await.iter().any(|age| *age > 0.0) })
             .await;
     }
     let name = "rocketmq_storage_message_reserve_time_milliseconds";
-    until("the age of the log", || async { !shown(&running, name, "").await.is_empty() }).await;
+    until("the age of the log", || async { !scrape_values(&running, name, "").await.is_empty() }).await;
     running.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_broker_whose_disk_hangs_is_shown_as_it_was() -> Outcome<()> {
-    let (a, b, folder, faults) = (free_port(), free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
-    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
+async fn a_broker_with_a_hung_disk_reports_its_last_known_metrics() -> Outcome<()> {
+    let (a, b, dir, faults) = (free_port(), free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let tables = broker_table("a", a) + &broker_table("b", b);
-    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
-    running.env.tasks.keep_reserve();
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    running.env.tasks.start_spare_worker();
     let (peer, hung) = (Peer::new(), format!("127.0.0.1:{a}"));
     peer.send(&hung, "T", "before").await?;
     let (name, labels) = (
         "rocketmq_messages_in_total",
         "node_id=\"a\",broker_id=\"0\",broker_role=\"ASYNC_MASTER\",topic=\"T\",message_type=\"normal\"",
     );
-    until_shown(&running, name, labels, &[1.0]).await;
+    until_metric_is(&running, name, labels, &[1.0]).await;
 
     faults.set_stuck(true);
     let meanwhile = async {
-        until_shown(&running, "mqcontainer_broker_up", "node_id=\"a\"", &[0.0]).await;
-        until_shown(&running, "mqcontainer_broker_writable", "node_id=\"a\"", &[0.0]).await;
-        let (_, page) = running.page("/metrics").await?;
+        until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"a\"", &[0.0]).await;
+        until_metric_is(&running, "mqcontainer_broker_writable", "node_id=\"a\"", &[0.0]).await;
+        let (_, exposition) = running.page("/metrics").await?;
         assert_eq!(
-            (values(&page, name, labels), values(&page, "mqcontainer_broker_up", "node_id=\"b\"")),
+            (series_values(&exposition, name, labels), series_values(&exposition, "mqcontainer_broker_up", "node_id=\"b\"")),
             (vec![1.0], vec![1.0])
         );
         faults.set_stuck(false);
         Outcome::Ok(())
     };
-    let (late, meanwhile) = tokio::join!(peer.send(&hung, "T", "late"), meanwhile);
-    late?;
+    let (blocked_send, meanwhile) = tokio::join!(peer.send(&hung, "T", "late"), meanwhile);
+    blocked_send?;
     meanwhile?;
-    until_shown(&running, "mqcontainer_broker_up", "node_id=\"a\"", &[1.0]).await;
-    until_shown(&running, name, labels, &[2.0]).await;
+    until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"a\"", &[1.0]).await;
+    until_metric_is(&running, name, labels, &[2.0]).await;
     running.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_of_a_group_have_one_name_and_are_up_while_somebody_leads() -> Outcome<()> {
-    let (ports, folder) = ([(); 3].map(|()| free_port()), tempfile::tempdir()?);
-    let tables = member_tables("d", &ports, folder.path()).concat();
-    let running = Running::start_in(folder, &tables, |env| env).await?;
-    until_shown(&running, "mqcontainer_broker_up", "node_id=\"d\"", &[1.0; 3]).await;
-    until_shown(&running, "mqcontainer_replicas_expected", "node_id=\"d\"", &[2.0]).await;
-    let (_, page) = running.page("/metrics").await?;
+async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_leader() -> Outcome<()> {
+    let (ports, dir) = ([(); 3].map(|()| free_port()), tempfile::tempdir()?);
+    let tables = member_tables("d", &ports, dir.path()).concat();
+    let running = Running::start_in(dir, &tables, |env| env).await?;
+    until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"d\"", &[1.0; 3]).await;
+    until_metric_is(&running, "mqcontainer_replicas_expected", "node_id=\"d\"", &[2.0]).await;
+    let (_, exposition) = running.page("/metrics").await?;
     let label = |line: &str, name: &str| {
         line.split_once(&format!("{name}=\""))?.1.split_once('"').map(|(value, _)| value.to_owned())
     };
-    let lines: Vec<&str> = page.lines().filter(|line| line.starts_with("mqcontainer_replica_lag_bytes{")).collect();
+    let lines: Vec<&str> = exposition.lines().filter(|line| line.starts_with("mqcontainer_replica_lag_bytes{")).collect();
     let leader = lines.first().and_then(|line| label(line, "broker_id")).ok_or("nobody leads")?;
     let mut members: BTreeSet<String> = lines.iter().filter_map(|line| label(line, "replica")).collect();
     assert!(members.insert(leader.clone()), "{lines:?}");
@@ -179,46 +179,46 @@ async fn members_of_a_group_have_one_name_and_are_up_while_somebody_leads() -> O
     for member in (0..3).filter(|member| leader != member.to_string()) {
         assert_eq!(peer.remove_broker_id(&running.admin, "d", member).await?.code, 0);
     }
-    until_shown(&running, "mqcontainer_broker_up", "node_id=\"d\"", &[0.0]).await;
-    until_shown(&running, "mqcontainer_broker_writable", "node_id=\"d\"", &[0.0]).await;
+    until_metric_is(&running, "mqcontainer_broker_up", "node_id=\"d\"", &[0.0]).await;
+    until_metric_is(&running, "mqcontainer_broker_writable", "node_id=\"d\"", &[0.0]).await;
     running.stop().await;
     Ok(())
 }
 
 /// Head and body of the answer to a question with these lines.
-async fn ask(running: &Running, lines: &str) -> Outcome<(String, Vec<u8>)> {
+async fn get_metrics(running: &Running, request_headers: &str) -> Outcome<(String, Vec<u8>)> {
     let mut stream = TcpStream::connect(running.container.http_address().ok_or("there is no [http]")?).await?;
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\n{lines}\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("not HTTP")? + 4;
-    let body = answer.split_off(end);
-    Ok((String::from_utf8(answer)?.to_lowercase(), body))
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\n{request_headers}\r\n").as_bytes()).await?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await?;
+    let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("not HTTP")? + 4;
+    let body = response.split_off(end);
+    Ok((String::from_utf8(response)?.to_lowercase(), body))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_is_what_a_prometheus_asks_for() -> Outcome<()> {
+async fn metrics_honour_the_accept_and_accept_encoding_headers() -> Outcome<()> {
     let port = free_port();
     let running = Running::start(&broker_table("a", port)).await?;
-    let (head, body) = ask(&running, "").await?;
-    assert!(head.contains("text/plain; version=0.0.4") && !head.contains("gzip"), "{head}");
+    let (headers, body) = get_metrics(&running, "").await?;
+    assert!(headers.contains("text/plain; version=0.0.4") && !headers.contains("gzip"), "{headers}");
     assert!(!String::from_utf8(body)?.contains("# EOF"));
-    let wanted = "Accept: application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2\r\nAccept-Encoding: gzip\r\n";
-    let (head, body) = ask(&running, wanted).await?;
+    let accept_headers = "Accept: application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2\r\nAccept-Encoding: gzip\r\n";
+    let (headers, body) = get_metrics(&running, accept_headers).await?;
     assert!(
-        head.contains("application/openmetrics-text; version=1.0.0") && head.contains("content-encoding: gzip"),
-        "{head}"
+        headers.contains("application/openmetrics-text; version=1.0.0") && headers.contains("content-encoding: gzip"),
+        "{headers}"
     );
-    let mut page = String::new();
-    GzDecoder::new(&*body).read_to_string(&mut page)?;
-    assert!(page.ends_with("\n# EOF\n"));
+    let mut exposition = String::new();
+    GzDecoder::new(&*body).read_to_string(&mut exposition)?;
+    assert!(exposition.ends_with("\n# EOF\n"));
     for line in [
         "# TYPE process_cpu_seconds counter",
         "process_start_time_seconds ",
         "process_open_fds ",
         "mqcontainer_build_info{version=",
     ] {
-        assert!(page.contains(&format!("\n{line}")), "{line}");
+        assert!(exposition.contains(&format!("\n{line}")), "{line}");
     }
 
     // Clients that are newer than the broker have one name, whatever their versions.
@@ -226,7 +226,7 @@ async fn the_page_is_what_a_prometheus_asks_for() -> Outcome<()> {
     for (peer, version) in peers.iter().zip([99_999, 123_456]) {
         peer.call(&broker, heartbeat("c", version)).await?;
     }
-    until_shown(&running, "rocketmq_consumer_connections", "version=\"higher_version\"", &[2.0]).await;
+    until_metric_is(&running, "rocketmq_consumer_connections", "version=\"higher_version\"", &[2.0]).await;
     running.stop().await;
     Ok(())
 }
@@ -250,7 +250,7 @@ async fn timers_are_counted() -> Outcome<()> {
         ("rocketmq_delay_message_latency_seconds_bucket", "le=\"600", 1.0),
         ("rocketmq_delay_message_latency_seconds_count", "topic=\"T\"", 3.0),
     ] {
-        until_shown(&running, name, labels, &[value]).await;
+        until_metric_is(&running, name, labels, &[value]).await;
     }
     running.stop().await;
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::support::{Outcome, Peer, Running, broker_table, free_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_a_healthy_container() -> Outcome<()> {
+async fn endpoints_report_a_healthy_container() -> Outcome<()> {
     let running = Running::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
     assert_eq!(running.page("/livez").await?, (200, "alive\n".to_owned()));
     let (status, ready) = running.page("/readyz").await?;
@@ -34,8 +34,8 @@ async fn metrics_of_brokers_of_one_process_do_not_collide() -> Outcome<()> {
             peer.send(&format!("127.0.0.1:{port}"), "T", "m").await?;
         }
     }
-    let (_, page) = running.page("/metrics").await?;
-    let stored: Vec<&str> = page
+    let (_, metrics) = running.page("/metrics").await?;
+    let stored: Vec<&str> = metrics
         .lines()
         .filter(|line| line.starts_with("rocketmq_messages_in_total{") && line.contains("topic=\"T\""))
         .collect();
@@ -47,7 +47,7 @@ async fn metrics_of_brokers_of_one_process_do_not_collide() -> Outcome<()> {
     };
     assert_eq!(stored, [format!("{} 3", labels("a")), format!("{} 5", labels("b"))]);
 
-    let samples: Vec<&str> = page.lines().filter(|line| !line.starts_with('#')).collect();
+    let samples: Vec<&str> = metrics.lines().filter(|line| !line.starts_with('#')).collect();
     let series: BTreeSet<&str> =
         samples.iter().filter_map(|line| line.rsplit_once(' ')).map(|(series, _)| series).collect();
     assert_eq!(series.len(), samples.len(), "no series is there twice");

@@ -11,7 +11,7 @@ use mqcontainer::remoting::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::container::metrics::until_shown;
+use crate::container::metrics::until_metric_is;
 use crate::support::{
     DEADLINE, Outcome, PATIENT, Peer, Running, broker_table, create_topic_command, free_port, send_command, until,
 };
@@ -26,25 +26,25 @@ impl Consumer {
         Ok(Consumer(socket.connect(broker.parse()?).await?, BytesMut::new()))
     }
 
-    async fn ask(&mut self, command: &Command, times: usize) -> Outcome<()> {
+    async fn write_requests(&mut self, command: &Command, times: usize) -> Outcome<()> {
         Ok(self.0.write_all(&frame::encode_to_bytes(command).repeat(times)).await?)
     }
 
-    async fn next(&mut self) -> Outcome<Command> {
+    async fn next_response(&mut self) -> Outcome<Command> {
         loop {
             match frame::decode(&mut self.1)? {
-                Some(answer) => return Ok(answer),
+                Some(response) => return Ok(response),
                 None => assert!(tokio::time::timeout(DEADLINE, self.0.read_buf(&mut self.1)).await?? > 0),
             }
         }
     }
 
     /// The next success. No poll may have run out of time before it.
-    async fn success(&mut self) -> Outcome<Command> {
+    async fn next_success(&mut self) -> Outcome<Command> {
         loop {
-            match self.next().await? {
-                answer if answer.code == response::SUCCESS => return Ok(answer),
-                answer => assert_eq!(answer.code, response::POLLING_FULL, "{:?}", answer.remark),
+            match self.next_response().await? {
+                response if response.code == response::SUCCESS => return Ok(response),
+                response => assert_eq!(response.code, response::POLLING_FULL, "{:?}", response.remark),
             }
         }
     }
@@ -62,14 +62,14 @@ async fn start() -> Outcome<(Running, Peer, String)> {
 /// A long poll for one message.
 fn pop(topic: &str, consumer_group: &str) -> Command {
     let mut command = Command { code: request::POP_MESSAGE, ..Command::default() };
-    let long = PopRequest { invisible_time: 600_000, poll_time: 120_000, ..PopRequest::default() };
-    PopRequest { topic, consumer_group, max_msg_nums: 1, init_mode: init_mode::MIN, ..long }.encode(&mut command.ext);
+    let long_poll = PopRequest { invisible_time: 600_000, poll_time: 120_000, ..PopRequest::default() };
+    PopRequest { topic, consumer_group, max_msg_nums: 1, init_mode: init_mode::MIN, ..long_poll }.encode(&mut command.ext);
     command
 }
 
 /// As of a Proxy that has one connection for all its consumers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
+async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> Outcome<()> {
     let (running, peer, broker) = start().await?;
     peer.send(&broker, "T", "m").await?;
     let popped = peer.call(&broker, pop("T", "g")).await?;
@@ -80,9 +80,9 @@ async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
 
     let mut proxy = Consumer::connect(&broker).await?;
     for group in 0..=Limits::default().inflight_per_connection / 128 {
-        proxy.ask(&pop("empty", &format!("g{group}")), 128).await?;
-        proxy.ask(&ack, 1).await?;
-        proxy.success().await?;
+        proxy.write_requests(&pop("empty", &format!("g{group}")), 128).await?;
+        proxy.write_requests(&ack, 1).await?;
+        proxy.next_success().await?;
     }
 
     for (name, label, value) in [
@@ -91,8 +91,8 @@ async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
         ("rocketmq_pop_checkpoint_buffer_size{", "", " 0"),
         ("rocketmq_pop_offset_buffer_size{", "", " 0"),
     ] {
-        let is_it = |line: &str| line.starts_with(name) && line.contains(label) && line.ends_with(value);
-        until(name, || async { running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_it)) }).await;
+        let is_match = |line: &str| line.starts_with(name) && line.contains(label) && line.ends_with(value);
+        until(name, || async { running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match)) }).await;
     }
     for (name, key) in [
         ("GROUP_CK_NUMS", "T@g"),
@@ -111,14 +111,14 @@ async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_read_leaves_the_messages_to_others() -> Outcome<()> {
+async fn a_consumer_that_stops_reading_leaves_messages_to_other_consumers() -> Outcome<()> {
     // Of 1 MiB each: half of them are more than the kernel holds.
     const MESSAGES: usize = 32;
     let (running, peer, broker) = start().await?;
     let mut slow = Consumer::connect(&broker).await?;
-    slow.ask(&pop("T", "g"), MESSAGES).await?;
-    slow.ask(&Command { code: request::POLLING_INFO, ..pop("T", "g") }, 1).await?;
-    assert_eq!(slow.success().await?.ext.get("pollingNum"), Some(&*MESSAGES.to_string()));
+    slow.write_requests(&pop("T", "g"), MESSAGES).await?;
+    slow.write_requests(&Command { code: request::POLLING_INFO, ..pop("T", "g") }, 1).await?;
+    assert_eq!(slow.next_success().await?.ext.get("pollingNum"), Some(&*MESSAGES.to_string()));
     for _ in 0..MESSAGES {
         peer.send(&broker, "T", &"x".repeat(1 << 20)).await?;
     }
@@ -127,14 +127,14 @@ async fn who_does_not_read_leaves_the_messages_to_others() -> Outcome<()> {
     }
     // When it reads again it gets the rest.
     for _ in 0..MESSAGES / 2 {
-        assert!(slow.success().await?.body.len() > 1 << 20);
+        assert!(slow.next_success().await?.body.len() > 1 << 20);
     }
     running.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_comes_again_is_counted() -> Outcome<()> {
+async fn revived_messages_are_counted() -> Outcome<()> {
     let (running, peer, broker) = start().await?;
     for invisible in ["600000", "600000", "1"] {
         peer.send(&broker, "T", "m").await?;
@@ -149,7 +149,7 @@ async fn what_comes_again_is_counted() -> Outcome<()> {
         ("rocketmq_pop_revive_lag_milliseconds", "", 0.0),
         ("rocketmq_pop_revive_latency_milliseconds", "", 0.0),
     ] {
-        until_shown(&running, name, labels, &[value]).await;
+        until_metric_is(&running, name, labels, &[value]).await;
     }
     running.stop().await;
     Ok(())
@@ -181,7 +181,7 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outco
     let mut stalled = Vec::new();
     for group in ["first", "second"] {
         let mut consumer = Consumer::connect(&broker).await?;
-        consumer.ask(&pop("large", group), 1).await?;
+        consumer.write_requests(&pop("large", group), 1).await?;
         consumer.0.peek(&mut [0]).await?;
         stalled.push(consumer);
     }
@@ -189,20 +189,20 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outco
     lite_pop.ext.set("clientId", "c");
     lite_pop.ext.set("maxMsgNum", 1);
     let mut consumer = Consumer::connect(&broker).await?;
-    consumer.ask(&lite_pop, 1).await?;
+    consumer.write_requests(&lite_pop, 1).await?;
     // A notification carries no message, and is served after the polls of its group that came before it.
     for code in [request::POP_MESSAGE, request::PEEK_MESSAGE, request::NOTIFICATION] {
-        consumer.ask(&Command { code, ..pop("T", "g") }, 1).await?;
+        consumer.write_requests(&Command { code, ..pop("T", "g") }, 1).await?;
     }
-    assert_eq!(consumer.success().await?.ext.get("hasMsg"), Some("true"));
+    assert_eq!(consumer.next_success().await?.ext.get("hasMsg"), Some("true"));
     drop(stalled);
     // The peek may have given up by now.
     for _ in ["lite pop", "pop"] {
-        while consumer.next().await?.body.is_empty() {}
+        while consumer.next_response().await?.body.is_empty() {}
     }
-    until_shown(&running, "rocketmq_pop_checkpoint_buffer_size", "", &[3.0]).await;
-    let is_released = |(_, page): (u16, String)| {
-        page.lines().any(|line| line.starts_with("mqcontainer_outbound_bytes") && line.ends_with(" 0"))
+    until_metric_is(&running, "rocketmq_pop_checkpoint_buffer_size", "", &[3.0]).await;
+    let is_released = |(_, metrics): (u16, String)| {
+        metrics.lines().any(|line| line.starts_with("mqcontainer_outbound_bytes") && line.ends_with(" 0"))
     };
     until("no bytes are held", || async { running.page("/metrics").await.is_ok_and(is_released) }).await;
     running.stop().await;

@@ -18,7 +18,7 @@ use crate::support::{
 };
 
 /// Brokers `a` and `b`, which both have the topic `wide`; `narrow` is on `b`.
-struct Proxied {
+struct ProxyFixture {
     running: Running,
     peer: Peer,
     brokers: [String; 2],
@@ -26,8 +26,8 @@ struct Proxied {
     remoting: String,
 }
 
-impl Proxied {
-    async fn start(keys: &str) -> Outcome<Proxied> {
+impl ProxyFixture {
+    async fn start(keys: &str) -> Outcome<ProxyFixture> {
         let ports @ [a, b, grpc, remoting] = [(); 4].map(|()| free_port());
         let brokers = broker_table("a", a) + PATIENT + &broker_table("b", b) + PATIENT;
         let text = format!("{brokers}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
@@ -38,13 +38,13 @@ impl Proxied {
             let route = || peer.route(&running.namesrv, topic);
             until("a route", || async { route().await.is_ok_and(|masters| masters.len() == count) }).await;
         }
-        Ok(Proxied { running, peer, brokers: [a, b], grpc, remoting })
+        Ok(ProxyFixture { running, peer, brokers: [a, b], grpc, remoting })
     }
 
     /// The consumers of the group `g` as this server knows them.
     async fn consumers(&self, server: &str) -> String {
-        let ask = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
-        String::from_utf8_lossy(&self.peer.ask(server, ask).await.unwrap().body.to_bytes()).into_owned()
+        let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
+        String::from_utf8_lossy(&self.peer.ask(server, query).await.unwrap().body.to_bytes()).into_owned()
     }
 }
 
@@ -65,54 +65,54 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 /// Writes all requests, and only then reads the answers.
 async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> Outcome<Vec<Command>> {
-    let (mut bytes, mut answers) = (BytesMut::new(), Vec::new());
+    let (mut bytes, mut responses) = (BytesMut::new(), Vec::new());
     requests.iter().for_each(|request| frame::encode(request, &mut bytes));
     socket.write_all(&bytes.split()).await?;
     socket.flush().await?;
-    while answers.len() < requests.iter().filter(|request| !request.is_oneway()).count() {
+    while responses.len() < requests.iter().filter(|request| !request.is_oneway()).count() {
         match frame::decode(&mut bytes)? {
-            Some(answer) => answers.push(answer),
+            Some(response) => responses.push(response),
             None if tokio::time::timeout(DEADLINE, (*socket).read_buf(&mut bytes)).await?? > 0 => {}
             None => return Err("closed".into()),
         }
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 async fn connect(address: &str, tls: Option<&Issued>) -> Outcome<Box<dyn Socket>> {
     let socket = TcpStream::connect(address).await?;
     Ok(match tls {
-        Some(issued) => Box::new(issued.handshake(socket).await?),
+        Some(certificate) => Box::new(certificate.handshake(socket).await?),
         None => Box::new(socket),
     })
 }
 
 async fn speaks_remoting(address: &str, tls: Option<&Issued>) -> bool {
     let Ok(mut socket) = connect(address, tls).await else { return false };
-    exchange(&mut socket, &[send_to("a", "hello")]).await.is_ok_and(|answers| answers[0].code == response::SUCCESS)
+    exchange(&mut socket, &[send_to("a", "hello")]).await.is_ok_and(|responses| responses[0].code == response::SUCCESS)
 }
 
 async fn speaks_http2(address: &str, tls: Option<&Issued>) -> bool {
     const SETTINGS: u8 = 4;
-    let (Ok(mut socket), mut head) = (connect(address, tls).await, [0; 9]) else { return false };
+    let (Ok(mut socket), mut frame_header) = (connect(address, tls).await, [0; 9]) else { return false };
     socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.is_ok()
-        && socket.read_exact(&mut head).await.is_ok()
-        && head[3] == SETTINGS
+        && socket.read_exact(&mut frame_header).await.is_ok()
+        && frame_header[3] == SETTINGS
 }
 
 #[tokio::test]
-async fn both_ports_take_whom_the_mode_says() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let issued = Issued::new(folder.path())?;
+async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let certificate = Issued::new(dir.path())?;
     for (mode, plain, encrypted) in [("permissive", true, true), ("enforcing", false, true), ("disabled", true, false)]
     {
-        let proxy = Proxied::start(&format!("{}tls.mode = \"{mode}\"", issued.keys)).await?;
+        let proxy = ProxyFixture::start(&format!("{}tls.mode = \"{mode}\"", certificate.keys)).await?;
         // Who says nothing holds up neither the others nor the stop.
         let _silent = (connect(&proxy.grpc, None).await?, connect(&proxy.remoting, None).await?);
-        for (tls, is_taken) in [(None, plain), (Some(&issued), encrypted)] {
-            assert_eq!(speaks_http2(&proxy.grpc, tls).await, is_taken, "{mode}");
-            assert_eq!(speaks_http2(&proxy.remoting, tls).await, is_taken, "{mode}");
-            assert_eq!(speaks_remoting(&proxy.remoting, tls).await, is_taken, "{mode}");
+        for (tls, is_accepted) in [(None, plain), (Some(&certificate), encrypted)] {
+            assert_eq!(speaks_http2(&proxy.grpc, tls).await, is_accepted, "{mode}");
+            assert_eq!(speaks_http2(&proxy.remoting, tls).await, is_accepted, "{mode}");
+            assert_eq!(speaks_remoting(&proxy.remoting, tls).await, is_accepted, "{mode}");
         }
         tokio::time::timeout(DEADLINE, proxy.running.stop()).await?;
     }
@@ -120,12 +120,12 @@ async fn both_ports_take_whom_the_mode_says() -> Outcome<()> {
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_shown_and_open_connections_stay() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let old = Issued::new(folder.path())?;
-    let proxy = Proxied::start(&format!("{}tlsCertWatchIntervalMs = 20", old.keys)).await?;
+async fn a_renewed_certificate_is_served_and_open_connections_survive() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let old = Issued::new(dir.path())?;
+    let proxy = ProxyFixture::start(&format!("{}tlsCertWatchIntervalMs = 20", old.keys)).await?;
     let mut open = connect(&proxy.remoting, Some(&old)).await?;
-    let new = Issued::new(folder.path())?;
+    let new = Issued::new(dir.path())?;
     until("the new certificate", || speaks_http2(&proxy.grpc, Some(&new))).await;
     assert!(!speaks_http2(&proxy.grpc, Some(&old)).await);
     assert_eq!(exchange(&mut open, &[send_to("a", "still")]).await?[0].code, response::SUCCESS);
@@ -133,19 +133,19 @@ async fn a_renewed_certificate_is_shown_and_open_connections_stay() -> Outcome<(
 }
 
 #[tokio::test]
-async fn a_useless_key_stops_the_start_and_is_named() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let key = folder.path().join("proxy.key");
-    let foreign = Issued::new(folder.path()).and_then(|_| Ok(fs::read(&key)?))?;
-    let issued = Issued::new(folder.path())?;
-    for (content, said) in [
-        (Some(foreign), "do not belong together"),
+async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let key = dir.path().join("proxy.key");
+    let mismatched_key = Issued::new(dir.path()).and_then(|_| Ok(fs::read(&key)?))?;
+    let certificate = Issued::new(dir.path())?;
+    for (content, expected_text) in [
+        (Some(mismatched_key), "do not belong together"),
         (Some(vec![]), "no unencrypted private key"),
         (None, "No such file"),
     ] {
         content.map_or_else(|| fs::remove_file(&key), |content| fs::write(&key, content))?;
-        let error = Proxied::start(&issued.keys).await.err().ok_or("it started")?.to_string();
-        assert!(error.contains(said) && error.contains("proxy.key"), "{error}");
+        let error = ProxyFixture::start(&certificate.keys).await.err().ok_or("it started")?.to_string();
+        assert!(error.contains(expected_text) && error.contains("proxy.key"), "{error}");
     }
     Ok(())
 }
@@ -153,18 +153,18 @@ async fn a_useless_key_stops_the_start_and_is_named() -> Outcome<()> {
 /// More than the buffers of both sockets hold, so TLS keeps bytes back in both directions.
 #[tokio::test]
 async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let issued = Issued::new(folder.path())?;
-    let proxy = Proxied::start(&issued.keys).await?;
+    let dir = tempfile::tempdir()?;
+    let certificate = Issued::new(dir.path())?;
+    let proxy = ProxyFixture::start(&certificate.keys).await?;
     let mut socket = TcpStream::connect(&proxy.remoting).await?;
     socket.write_all(b"PROXY TCP4 127.0.0.77 127.0.0.1 4711 8080\r\n").await?;
-    let mut socket = issued.handshake(socket).await?;
+    let mut socket = certificate.handshake(socket).await?;
     let body = "0123456789".repeat(300_000);
     exchange(&mut socket, &[&*body, "short"].map(|body| send_command("narrow", None, body.to_owned().into()))).await?;
     let stored = proxy.peer.pull_all(&proxy.brokers[1], "narrow", 2).await?;
     let offset = QueueOffset(i64::from(stored[1] == body));
-    for answer in exchange(&mut socket, &vec![pull_command("narrow", offset); 8]).await? {
-        let bytes = answer.body.to_bytes();
+    for response in exchange(&mut socket, &vec![pull_command("narrow", offset); 8]).await? {
+        let bytes = response.body.to_bytes();
         let record = records(&bytes, BodyCrc::Check).next().ok_or("no message")??;
         assert!(record.body == body.as_bytes());
         assert_eq!(record.born_host.to_string(), "127.0.0.77:4711");
@@ -174,16 +174,16 @@ async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
 
 /// The answers are several times what may wait for one client.
 #[tokio::test]
-async fn a_consumer_that_asks_for_much_at_once_keeps_its_connection() -> Outcome<()> {
-    let proxy = Proxied::start("").await?;
+async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Outcome<()> {
+    let proxy = ProxyFixture::start("").await?;
     proxy.peer.send(&proxy.remoting, "narrow", &"x".repeat(2 << 20)).await?;
     proxy.peer.pull_all(&proxy.brokers[1], "narrow", 1).await?;
     let pulls = vec![pull_command("narrow", QueueOffset(0)); 80];
     let pop = |group: usize| {
         let group = group.to_string();
-        let whose = [("consumerGroup", &*group), ("topic", "narrow"), ("queueId", "0"), ("bname", "b")];
+        let queue_fields = [("consumerGroup", &*group), ("topic", "narrow"), ("queueId", "0"), ("bname", "b")];
         let limits = [("maxMsgNums", "1"), ("invisibleTime", "100000"), ("pollTime", "100000")];
-        command(request::POP_MESSAGE, &[&whose[..], &limits].concat(), "")
+        command(request::POP_MESSAGE, &[&queue_fields[..], &limits].concat(), "")
     };
     for requests in [pulls.clone(), (0..pulls.len()).map(pop).collect()] {
         let mut socket = TcpStream::connect(&proxy.remoting).await?;
@@ -191,8 +191,8 @@ async fn a_consumer_that_asks_for_much_at_once_keeps_its_connection() -> Outcome
         // It reads nothing while another one reads as much.
         exchange(&mut connect(&proxy.remoting, None).await?, &pulls).await?;
         for _ in requests {
-            let mut answer = vec![0; socket.read_u32().await? as usize];
-            assert!(socket.read_exact(&mut answer).await? > 2 << 20);
+            let mut response = vec![0; socket.read_u32().await? as usize];
+            assert!(socket.read_exact(&mut response).await? > 2 << 20);
         }
     }
     Ok(())
@@ -200,19 +200,19 @@ async fn a_consumer_that_asks_for_much_at_once_keeps_its_connection() -> Outcome
 
 #[tokio::test]
 async fn routes_name_the_proxy_for_every_broker() -> Outcome<()> {
-    for (access, named) in [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
+    for (access, advertised) in [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
     {
-        let proxy = Proxied::start(&format!("remotingAccessAddr = \"{access}\"")).await?;
-        let named = named.replace("PORT", proxy.remoting.trim_start_matches("127.0.0.1:"));
+        let proxy = ProxyFixture::start(&format!("remotingAccessAddr = \"{access}\"")).await?;
+        let advertised = advertised.replace("PORT", proxy.remoting.trim_start_matches("127.0.0.1:"));
         let route = proxy.peer.route(&proxy.remoting, "wide").await?;
-        assert_eq!(route, ["a", "b"].map(|broker| (broker.to_owned(), named.clone())));
+        assert_eq!(route, ["a", "b"].map(|broker| (broker.to_owned(), advertised.clone())));
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> Outcome<()> {
-    let proxy = Proxied::start("").await?;
+    let proxy = ProxyFixture::start("").await?;
     let bodies: Vec<String> = (0..1500).map(|number| number.to_string()).collect();
     let sends: Vec<Command> = bodies.iter().map(|body| Command { flag: FLAG_ONEWAY, ..send_to("b", body) }).collect();
     exchange(&mut connect(&proxy.remoting, None).await?, &sends).await?;
@@ -222,77 +222,77 @@ async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> Ou
 }
 
 #[tokio::test]
-async fn a_pop_and_its_ack_are_answered_by_their_broker() -> Outcome<()> {
-    let Proxied { running: _running, peer, remoting, .. } = &Proxied::start("").await?;
+async fn pop_and_ack_are_forwarded_to_their_broker() -> Outcome<()> {
+    let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     peer.call(remoting, send_to("b", "popped")).await?;
     let queue = [("bname", "b"), ("consumerGroup", "g"), ("topic", "wide"), ("queueId", "0")];
-    let ask = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
+    let make_request = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
     let now = std::time::UNIX_EPOCH.elapsed()?.as_millis().to_string();
     let times = [("invisibleTime", "600000"), ("pollTime", "50000"), ("bornTime", &now)];
-    let popped = ask(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
+    let popped = make_request(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
     assert_eq!(records(&popped.body.to_bytes(), BodyCrc::Check).next().ok_or("no message")??.body, b"popped");
     let [time, revive] = ["popTime", "reviveQid"].map(|name| popped.ext.get(name).unwrap());
-    ask(request::ACK_MESSAGE, &[("offset", "0"), ("extraInfo", &format!("0 {time} 600000 {revive} 0 b 0 0"))]).await?;
+    make_request(request::ACK_MESSAGE, &[("offset", "0"), ("extraInfo", &format!("0 {time} 600000 {revive} 0 b 0 0"))]).await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_query_by_key_that_is_asked_for_each_broker_reaches_each() -> Outcome<()> {
-    let Proxied { running: _running, peer, remoting, .. } = &Proxied::start("").await?;
+async fn repeated_queries_by_key_reach_every_broker() -> Outcome<()> {
+    let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     for broker in ["a", "b"] {
         peer.call(remoting, send_to(broker, broker)).await?;
     }
-    let ever = i64::MAX.to_string();
-    let fields = [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &ever)];
-    let found = || async {
+    let max_timestamp = i64::MAX.to_string();
+    let fields = [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &max_timestamp)];
+    let query_bodies = || async {
         let bytes = peer.ask(remoting, command(request::QUERY_MESSAGE, &fields, "")).await.unwrap().body.to_bytes();
         records(&bytes, BodyCrc::Check).flat_map(|record| record.unwrap().body.to_vec()).collect::<Vec<u8>>()
     };
-    until("both messages", || async { [found().await, found().await] == [b"a", b"b"] }).await;
+    until("both messages", || async { [query_bodies().await, query_bodies().await] == [b"a", b"b"] }).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn brokers_know_a_consumer_until_it_unregisters_or_hangs_up() -> Outcome<()> {
-    let proxy = Proxied::start("").await?;
-    let [polite, abrupt] = [Peer::new(), Peer::new()];
-    for (peer, id) in [(&polite, "polite"), (&abrupt, "abrupt")] {
+async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> Outcome<()> {
+    let proxy = ProxyFixture::start("").await?;
+    let [unregistering, disconnecting] = [Peer::new(), Peer::new()];
+    for (peer, id) in [(&unregistering, "polite"), (&disconnecting, "abrupt")] {
         let groups = r#"[{"groupName":"g","subscriptionDataSet":[{"topic":"wide","subString":"*"}]}]"#;
         let body = format!(r#"{{"clientID":"{id}","consumerDataSet":{groups}}}"#);
         peer.call(&proxy.remoting, command(request::HEART_BEAT, &[], &body)).await?;
     }
-    let known = async |expected: [bool; 2]| {
+    let until_listed = async |expected: [bool; 2]| {
         for broker in &proxy.brokers {
-            let is_so = |ids: String| ["polite", "abrupt"].map(|id| ids.contains(id)) == expected;
-            until("these consumers", || async { is_so(proxy.consumers(broker).await) }).await;
+            let is_expected = |ids: String| ["polite", "abrupt"].map(|id| ids.contains(id)) == expected;
+            until("these consumers", || async { is_expected(proxy.consumers(broker).await) }).await;
         }
     };
-    known([true, true]).await;
-    let leave = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")], "");
-    polite.call(&proxy.remoting, leave).await?;
-    known([false, true]).await;
-    abrupt.hang_up(&proxy.remoting);
-    known([false, false]).await;
+    until_listed([true, true]).await;
+    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")], "");
+    unregistering.call(&proxy.remoting, unregister).await?;
+    until_listed([false, true]).await;
+    disconnecting.hang_up(&proxy.remoting);
+    until_listed([false, false]).await;
     Ok(())
 }
 
 #[tokio::test]
-async fn what_cannot_be_forwarded_is_told_why() -> Outcome<()> {
-    let proxy = Proxied::start("").await?;
+async fn requests_that_cannot_be_forwarded_get_an_explanation() -> Outcome<()> {
+    let proxy = ProxyFixture::start("").await?;
     proxy.peer.call(&proxy.remoting, send_to("a", "before it goes")).await?;
     proxy.peer.remove_broker(&proxy.running.admin, "a").await?;
-    let both = Proxied::start("").await?;
-    for (proxy, request, code, said) in [
-        (&both, pull_command("wide", QueueOffset(0)), response::VERSION_NOT_SUPPORTED, "bname"),
-        (&both, pull_command("absent", QueueOffset(0)), response::TOPIC_NOT_EXIST, "absent"),
-        (&both, create_topic_command("new", "NORMAL", 1), response::REQUEST_CODE_NOT_SUPPORTED, "NameServer"),
-        (&both, command(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
-        (&both, send_to("c", "lost"), response::SYSTEM_ERROR, "no master of c"),
+    let with_both_brokers = ProxyFixture::start("").await?;
+    for (proxy, request, code, expected_text) in [
+        (&with_both_brokers, pull_command("wide", QueueOffset(0)), response::VERSION_NOT_SUPPORTED, "bname"),
+        (&with_both_brokers, pull_command("absent", QueueOffset(0)), response::TOPIC_NOT_EXIST, "absent"),
+        (&with_both_brokers, create_topic_command("new", "NORMAL", 1), response::REQUEST_CODE_NOT_SUPPORTED, "NameServer"),
+        (&with_both_brokers, command(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
+        (&with_both_brokers, send_to("c", "lost"), response::SYSTEM_ERROR, "no master of c"),
         (&proxy, send_to("a", "lost"), response::SYSTEM_ERROR, ""),
         (&proxy, send_to("b", "the other one serves"), response::SUCCESS, ""),
     ] {
-        let answer = proxy.peer.ask(&proxy.remoting, request).await?;
-        assert!(answer.code == code && answer.remark.as_deref().unwrap_or_default().contains(said), "{answer:?}");
+        let response = proxy.peer.ask(&proxy.remoting, request).await?;
+        assert!(response.code == code && response.remark.as_deref().unwrap_or_default().contains(expected_text), "{response:?}");
     }
     Ok(())
 }

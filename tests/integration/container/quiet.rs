@@ -9,11 +9,11 @@ use crate::container::slaves::slave_table;
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 
 /// Small files whose messages expire at once.
-const LINES: &str = "mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = \"0h\"\n";
+const EXPIRE_AT_ONCE: &str = "mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = \"0h\"\n";
 
 /// A master that has forty expired messages of a quiet queue behind it, and a slave that came later. Both are stopped.
-struct Pair {
-    folder: TempDir,
+struct StoppedPair {
+    dir: TempDir,
     /// Their configuration.
     tables: String,
     port: u16,
@@ -21,11 +21,11 @@ struct Pair {
     peer: Peer,
 }
 
-impl Pair {
-    async fn new() -> Outcome<Pair> {
+impl StoppedPair {
+    async fn new() -> Outcome<StoppedPair> {
         let (port, slave_port, peer) = (free_port(), free_port(), Peer::new());
         let [address, slave] = [port, slave_port].map(|port| format!("127.0.0.1:{port}"));
-        let master = broker_table("a", port) + LINES;
+        let master = broker_table("a", port) + EXPIRE_AT_ONCE;
         let running = Running::start(&master).await?;
         for _ in 0..40 {
             peer.send(&address, "quiet", "old").await?;
@@ -39,22 +39,22 @@ impl Pair {
             peer.call(&address, clean).await.is_ok() && oldest.is_ok_and(|oldest| oldest == QueueOffset(40))
         })
         .await;
-        let folder = running.stop().await;
+        let dir = running.stop().await;
 
-        let tables = format!("{master}{}{LINES}", slave_table("a", 1, slave_port, folder.path()));
-        let running = Running::start_in(folder, &tables, |env| env).await?;
+        let tables = format!("{master}{}{EXPIRE_AT_ONCE}", slave_table("a", 1, slave_port, dir.path()));
+        let running = Running::start_in(dir, &tables, |env| env).await?;
         until("the slave has the log", async || {
             let end = peer.offset(&slave, request::GET_MAX_OFFSET, "T").await;
             end.is_ok_and(|end| end == QueueOffset(60))
         })
         .await;
-        let folder = running.stop().await;
-        Ok(Pair { folder, tables, port, address, peer })
+        let dir = running.stop().await;
+        Ok(StoppedPair { dir, tables, port, address, peer })
     }
 
     /// Starts these brokers; the master numbers the next message of the quiet queue.
-    async fn goes_on(self, tables: &str) -> Outcome<()> {
-        let running = Running::start_in(self.folder, tables, |env| env).await?;
+    async fn assert_offsets_continue(self, tables: &str) -> Outcome<()> {
+        let running = Running::start_in(self.dir, tables, |env| env).await?;
         self.peer.hang_up(&self.address);
         let sent = std::cell::Cell::new(None);
         until("the master takes messages", async || {
@@ -69,19 +69,19 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_slave_that_becomes_the_master_goes_on_with_the_numbers_of_a_quiet_queue() -> Outcome<()> {
-    let pair = Pair::new().await?;
+async fn a_promoted_late_slave_continues_the_offsets_of_an_expired_queue() -> Outcome<()> {
+    let pair = StoppedPair::new().await?;
     // The master and its disk are lost.
-    std::fs::remove_dir_all(pair.folder.path().join("a"))?;
-    let store = pair.folder.path().join("a-1");
-    let promoted = format!("{}storePathRootDir = \"{}\"\n{LINES}", broker_table("a", pair.port), store.display());
-    pair.goes_on(&promoted).await
+    std::fs::remove_dir_all(pair.dir.path().join("a"))?;
+    let store = pair.dir.path().join("a-1");
+    let promoted = format!("{}storePathRootDir = \"{}\"\n{EXPIRE_AT_ONCE}", broker_table("a", pair.port), store.display());
+    pair.assert_offsets_continue(&promoted).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_gives_way_goes_on_with_the_numbers_of_a_quiet_queue() -> Outcome<()> {
-    let pair = Pair::new().await?;
-    std::fs::write(pair.folder.path().join("a/give-way"), "")?;
+async fn a_resynced_master_continues_the_offsets_of_an_expired_queue() -> Outcome<()> {
+    let pair = StoppedPair::new().await?;
+    std::fs::write(pair.dir.path().join("a/give-way"), "")?;
     let tables = pair.tables.clone();
-    pair.goes_on(&tables).await
+    pair.assert_offsets_continue(&tables).await
 }

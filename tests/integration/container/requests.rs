@@ -10,7 +10,7 @@ use crate::support::{Outcome, Peer, Running, broker_table, free_port};
 const CODE_MAX: i32 = 1_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ports_serve_what_the_table_says() -> Outcome<()> {
+async fn each_port_serves_exactly_the_codes_in_the_request_table() -> Outcome<()> {
     let port = free_port();
     let running = Running::start(&broker_table("a", port)).await?;
     let address = [format!("127.0.0.1:{}", free_port())];
@@ -23,20 +23,20 @@ async fn ports_serve_what_the_table_says() -> Outcome<()> {
         (Port::Container, running.admin.clone()),
         (Port::Controller, address[0].clone()),
     ];
-    let is_served = |code: i32| ports.iter().any(|(port, _)| port.terms(code).is_some());
+    let is_served = |code: i32| ports.iter().any(|(port, _)| port.policy(code).is_some());
     let codes: Vec<i32> = (0..=CODE_MAX).filter(|code| request_name(*code).is_some() || is_served(*code)).collect();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (port, address) in &ports {
         for code in &codes {
             // Without header and body most are refused for that, which only who serves them does.
-            let answer = peer.ask(address, Command { code: *code, ..Command::default() }).await?;
-            let is_served = answer.code != response::REQUEST_CODE_NOT_SUPPORTED;
-            if is_served != port.terms(*code).is_some() {
-                wrong.push(format!("{port:?} {code}: {:?}", answer.remark));
+            let response = peer.ask(address, Command { code: *code, ..Command::default() }).await?;
+            let is_served = response.code != response::REQUEST_CODE_NOT_SUPPORTED;
+            if is_served != port.policy(*code).is_some() {
+                mismatches.push(format!("{port:?} {code}: {:?}", response.remark));
             }
         }
     }
-    assert_eq!(wrong, [""; 0], "has a line in the table and no handler, or the other way round");
+    assert_eq!(mismatches, [""; 0], "has a line in the table and no handler, or the other way round");
     running.stop().await;
     controller.stop().await;
     Ok(())

@@ -9,7 +9,7 @@ use mqcontainer::container::State;
 use mqcontainer::env::Env;
 
 use crate::child::Child;
-use crate::container::clock::Hasty;
+use crate::container::clock::SkippingClock;
 use crate::container::faulty::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 
@@ -30,7 +30,7 @@ async fn the_number_of_threads_does_not_depend_on_the_number_of_brokers() -> Out
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_is_there_after_a_stop() -> Outcome<()> {
+async fn acknowledged_messages_survive_a_graceful_shutdown() -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
     let tables = broker_table("a", a) + &broker_table("b", b);
     let running = Running::start(&tables).await?;
@@ -56,10 +56,10 @@ async fn what_was_acknowledged_is_there_after_a_stop() -> Outcome<()> {
     for port in [a, b] {
         peer.pull_all(&format!("127.0.0.1:{port}"), "T", 50).await?;
     }
-    let folder = running.stop().await;
+    let dir = running.stop().await;
     drop((TcpListener::bind(("127.0.0.1", a))?, TcpListener::bind(("127.0.0.1", b))?));
 
-    let running = Running::start_in(folder, &tables, |env| env).await?;
+    let running = Running::start_in(dir, &tables, |env| env).await?;
     for (sender, port) in senders.into_iter().zip([a, b]) {
         let acknowledged = sender.await?;
         // "first" is one of the fifty that were read.
@@ -73,13 +73,13 @@ async fn what_was_acknowledged_is_there_after_a_stop() -> Outcome<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_hangs_ends_a_stop_and_costs_no_other_broker() -> Outcome<()> {
+async fn shutdown_times_out_on_a_hung_disk_and_stops_other_brokers_cleanly() -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
-    let (folder, clock, faults) = (tempfile::tempdir()?, Arc::new(Hasty::default()), Arc::new(Faults::default()));
-    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
+    let (dir, clock, faults) = (tempfile::tempdir()?, Arc::new(SkippingClock::default()), Arc::new(Faults::default()));
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let env = |env| Env { disk: Arc::new(disk), clock: Arc::clone(&clock) as _, ..env };
-    let Running { container, folder, .. } =
-        Running::start_in(folder, &(broker_table("a", a) + &broker_table("b", b)), env).await?;
+    let Running { container, folder: dir, .. } =
+        Running::start_in(dir, &(broker_table("a", a) + &broker_table("b", b)), env).await?;
     for port in [a, b] {
         Peer::new().send(&format!("127.0.0.1:{port}"), "T", "m").await?;
     }
@@ -88,17 +88,17 @@ async fn a_disk_that_hangs_ends_a_stop_and_costs_no_other_broker() -> Outcome<()
     let stop = tokio::spawn(container.shutdown());
     until("b has stopped, and a hangs", || async {
         let states: Vec<State> = supervisor.brokers().into_iter().map(|broker| broker.state).collect();
-        faults.waiting() > 0 && matches!(&states[..], [State::Stopping, State::Stopped])
+        faults.blocked_calls() > 0 && matches!(&states[..], [State::Stopping, State::Stopped])
     })
     .await;
     until("the stop gives up", || async {
-        clock.pass(Duration::from_millis(200));
+        clock.advance(Duration::from_millis(200));
         stop.is_finished()
     })
     .await;
     let unsaved = stop.await?;
     faults.set_stuck(false);
     assert!(matches!(&unsaved[..], [one] if one.starts_with("DefaultCluster_a_0: its disk has not")), "{unsaved:?}");
-    assert!(!folder.path().join("b/abort").exists());
+    assert!(!dir.path().join("b/abort").exists());
     Ok(())
 }

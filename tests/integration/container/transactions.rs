@@ -13,12 +13,12 @@ use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
 
-use crate::container::controlled::{NO_TIMEOUT, group_tables, in_role, start};
-use crate::container::fleet::{Fleet, SIZE, Settings, offset_of};
-use crate::container::metrics::until_shown;
+use crate::container::controlled::{NO_TIMEOUT, group_tables, find_in_role, start};
+use crate::container::fleet::{Fleet, SIZE, FleetSettings, query_offset};
+use crate::container::metrics::until_metric_is;
 use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, send_command, until};
 
-const OFTEN: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
+const FREQUENT_CHECKS: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
 
 /// A producer that commits whatever it is asked about, and remembers the ids.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Service for Committer {
 }
 
 /// Connects such a producer until the open transaction is committed; nothing else may be asked about.
-async fn answer_checks(broker: &str) -> Outcome<()> {
+async fn commit_on_check_back(broker: &str) -> Outcome<()> {
     let (producer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
     let client = Client::new(
         &"producer".into(),
@@ -72,8 +72,8 @@ async fn leave_one_open(peer: &Peer, master: &str) -> Outcome<Command> {
     let mut commits = Vec::new();
     for id in ["open", "done"] {
         let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{id}");
-        let answer = peer.call(master, send_command("T", Some(&properties), id.into())).await?;
-        let sent = SendResponse::decode(&answer.ext)?;
+        let response = peer.call(master, send_command("T", Some(&properties), id.into())).await?;
+        let sent = SendResponse::decode(&response.ext)?;
         commits.push(commit(sent.queue_offset, message_id::decode(sent.msg_id).ok_or("no id")?.1));
     }
     peer.call(master, commits.remove(1)).await?;
@@ -85,61 +85,61 @@ async fn bodies(peer: &Peer, broker: &str) -> String {
 }
 
 /// Until the offset from which the next leader would read has passed the two half messages.
-async fn until_passed(peer: &Peer, broker: &str) {
-    let offset = || offset_of(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, GROUP);
+async fn until_half_offset_advances(peer: &Peer, broker: &str) {
+    let offset = || query_offset(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, GROUP);
     until("the offset moves", || async { offset().await.is_ok_and(|offset| offset >= Some(2)) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promoted_slave_asks_about_what_is_open() -> Outcome<()> {
+async fn a_promoted_slave_checks_back_open_transactions() -> Outcome<()> {
     let slow_syncs = "syncFlushTimeout = 60000\nslaveTimeout = 60000\n";
-    let lines = format!("{NO_TIMEOUT}{OFTEN}{slow_syncs}flushDiskType = \"SYNC_FLUSH\"\n");
-    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, &lines)).await?;
-    let (peer, (old, master, _)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
-    let late = leave_one_open(&peer, &master).await?;
-    until_passed(&peer, &master).await;
+    let lines = format!("{NO_TIMEOUT}{FREQUENT_CHECKS}{slow_syncs}flushDiskType = \"SYNC_FLUSH\"\n");
+    let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, &lines)).await?;
+    let (peer, (old, master, _)) = (Peer::new(), find_in_role(&running, ReplicaRole::Master).await);
+    let late_commit = leave_one_open(&peer, &master).await?;
+    until_half_offset_advances(&peer, &master).await;
     peer.remove_broker_id(&running.admin, "g", old).await?;
-    let (_, master, _) = in_role(&running, ReplicaRole::Master).await;
-    answer_checks(&master).await?;
-    peer.call(&master, late).await?;
+    let (_, master, _) = find_in_role(&running, ReplicaRole::Master).await;
+    commit_on_check_back(&master).await?;
+    peer.call(&master, late_commit).await?;
     assert_eq!(bodies(&peer, &master).await, "done open");
     for (series, value) in [("rocketmq_commit_messages_total{", " 1"), ("rocketmq_half_messages{", " 0")] {
-        let is_it = |line: &str| line.starts_with(series) && line.contains("topic=\"T\"") && line.ends_with(value);
-        until(series, || async { running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_it)) }).await;
+        let is_match = |line: &str| line.starts_with(series) && line.contains("topic=\"T\"") && line.ends_with(value);
+        until(series, || async { running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match)) }).await;
     }
     running.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_acting_slave_has_handed_over_its_master_leaves_alone() -> Outcome<()> {
-    let mut fleet = Fleet::start(Settings { auto_in_sync: true, remote_escape: false }).await?;
+async fn a_returning_master_skips_transactions_escaped_by_the_acting_master() -> Outcome<()> {
+    let mut fleet = Fleet::start(FleetSettings { auto_in_sync: true, remote_escape: false }).await?;
     fleet.create_topic("T").await?;
     fleet.until_in_sync(0, 2).await;
-    let (peer, [master, slave, beside]) =
+    let (peer, [master, slave, local_master]) =
         (Peer::new(), [(0, 0), (0, 1), (1, 0)].map(|(group, id)| fleet.broker(group, id)));
-    let late = leave_one_open(&peer, &master).await?;
+    let late_commit = leave_one_open(&peer, &master).await?;
     peer.pull_all(&slave, "T", 1).await?;
-    for command in [late.clone(), Command { code: request::RECALL_MESSAGE, ..Command::default() }] {
+    for command in [late_commit.clone(), Command { code: request::RECALL_MESSAGE, ..Command::default() }] {
         assert_eq!(peer.ask(&slave, command).await?.code, response::SLAVE_NOT_AVAILABLE);
     }
-    fleet.take_away(0).await?;
+    fleet.stop_container(0).await?;
     fleet.until_members(1, 2).await;
-    for broker in [&beside, &slave] {
-        let body = OFTEN.as_bytes().to_vec().into();
+    for broker in [&local_master, &slave] {
+        let body = FREQUENT_CHECKS.as_bytes().to_vec().into();
         peer.call(broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
     }
-    answer_checks(&beside).await?;
-    until_passed(&peer, &slave).await;
-    fleet.bring_back(0).await?;
+    commit_on_check_back(&local_master).await?;
+    until_half_offset_advances(&peer, &slave).await;
+    fleet.start_container(0).await?;
     fleet.until_members(0, SIZE).await;
-    assert_eq!(Peer::new().ask(&master, late).await?.code, response::ILLEGAL_OPERATION);
-    assert_eq!([bodies(&Peer::new(), &master).await, bodies(&peer, &beside).await], ["done", "open"]);
+    assert_eq!(Peer::new().ask(&master, late_commit).await?.code, response::ILLEGAL_OPERATION);
+    assert_eq!([bodies(&Peer::new(), &master).await, bodies(&peer, &local_master).await], ["done", "open"]);
     fleet.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_end_of_a_transaction_is_counted() -> Outcome<()> {
+async fn every_transaction_outcome_is_counted() -> Outcome<()> {
     let (port, peer) = (free_port(), Peer::new());
     let table = broker_table("a", port)
         + "transactionTimeOut = 0\ntransactionCheckMax = 1\ntransactionCheckInterval = 600000\n";
@@ -150,7 +150,7 @@ async fn each_end_of_a_transaction_is_counted() -> Outcome<()> {
     for _ in 0..2 {
         leave_one_open(&peer, &broker).await?;
     }
-    until_shown(&running, "rocketmq_half_messages", "topic=\"T\"", &[2.0]).await;
+    until_metric_is(&running, "rocketmq_half_messages", "topic=\"T\"", &[2.0]).await;
     let body = b"transactionCheckInterval=200".to_vec().into();
     peer.call(&broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
     for (name, value) in [
@@ -160,7 +160,7 @@ async fn each_end_of_a_transaction_is_counted() -> Outcome<()> {
         ("rocketmq_rollback_messages_total", 1.0),
         ("rocketmq_finish_message_latency_milliseconds_count", 3.0),
     ] {
-        until_shown(&running, name, "topic=\"T\"", &[value]).await;
+        until_metric_is(&running, name, "topic=\"T\"", &[value]).await;
     }
     running.stop().await;
     Ok(())

@@ -24,12 +24,12 @@ async fn start(keys: &str) -> Outcome<(Running, Arc<Faults>, String)> {
         "{}flushCommitLogThoroughInterval = \"1d\"\nflushCommitLogLeastPages = 1000000\n{keys}",
         broker_table("a", port)
     );
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
-    let disk = FaultyDisk { folder: folder.path().join("a/commitlog"), faults: Arc::clone(&faults) };
-    let running = Running::start_in(folder, &table, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let disk = FaultyDisk { dir: dir.path().join("a/commitlog"), faults: Arc::clone(&faults) };
+    let running = Running::start_in(dir, &table, |env| Env { disk: Arc::new(disk), ..env }).await?;
     // As in the program: else the thread that hangs may be the one that wakes the others.
-    running.env.tasks.keep_reserve();
+    running.env.tasks.start_spare_worker();
     let address = format!("127.0.0.1:{port}");
     Peer::new().send(&address, "T", "first").await?;
     Ok((running, faults, address))
@@ -38,13 +38,13 @@ async fn start(keys: &str) -> Outcome<(Running, Arc<Faults>, String)> {
 fn serving(running: &Running) -> Serving {
     match running.container.supervisor().brokers().remove(0).state {
         State::Serving(serving) => serving,
-        other => panic!("{}", other.word()),
+        other => panic!("{}", other.name()),
     }
 }
 
-type Sending = JoinHandle<Result<(), String>>;
+type PendingSend = JoinHandle<Result<(), String>>;
 
-fn send(address: &str, body: &str) -> Sending {
+fn send(address: &str, body: &str) -> PendingSend {
     let (address, body) = (address.to_owned(), body.to_owned());
     tokio::spawn(
         async move { Peer::new().send(&address, "T", &body).await.map(drop).map_err(|error| error.to_string()) },
@@ -52,10 +52,10 @@ fn send(address: &str, body: &str) -> Sending {
 }
 
 /// The log hangs from now on, with one message on its way into it.
-async fn hang(faults: &Faults, address: &str) -> Sending {
+async fn hang_commit_log(faults: &Faults, address: &str) -> PendingSend {
     faults.set_stuck(true);
     let sending = send(address, "written");
-    until("the log is being written", || async { faults.waiting() > 0 }).await;
+    until("the log is being written", || async { faults.blocked_calls() > 0 }).await;
     sending
 }
 
@@ -63,14 +63,14 @@ async fn hang(faults: &Faults, address: &str) -> Sending {
 async fn sends_that_have_waited_too_long_are_refused() -> Outcome<()> {
     let (running, faults, address) =
         start("waitTimeMillsInSendQueue = 50\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
-    let written = hang(&faults, &address).await;
-    let late: Vec<Sending> = (0..10).map(|number| send(&address, &number.to_string())).collect();
-    until("all wait", || async { serving(&running).handle.waiting() == 10 }).await;
+    let written = hang_commit_log(&faults, &address).await;
+    let queued: Vec<PendingSend> = (0..10).map(|number| send(&address, &number.to_string())).collect();
+    until("all wait", || async { serving(&running).handle.queued_requests() == 10 }).await;
     // So long they wait at least.
     tokio::time::sleep(Duration::from_millis(60)).await;
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
-    for sending in late {
+    for sending in queued {
         let refused = sending.await?.expect_err("it came too late");
         assert!(
             refused.starts_with(
@@ -89,12 +89,12 @@ async fn sends_that_have_waited_too_long_are_refused() -> Outcome<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn sends_are_refused_while_one_write_lasts_too_long() -> Outcome<()> {
     let (running, faults, address) = start("osPageCacheBusyTimeOutMills = 1\n").await?;
-    let written = hang(&faults, &address).await;
+    let written = hang_commit_log(&faults, &address).await;
     // So long the write has lasted at least.
     tokio::time::sleep(Duration::from_millis(5)).await;
     let refused = send(&address, "refused").await?.expect_err("the log takes nothing");
     assert!(refused.starts_with("code 2: [REJECTREQUEST]system busy, start flow control for a while"), "{refused}");
-    assert!(faults.waiting() > 0, "the log still hangs");
+    assert!(faults.blocked_calls() > 0, "the log still hangs");
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
     running.stop().await;
@@ -109,44 +109,44 @@ fn heartbeat(group: &str) -> Command {
     Command { code: request::HEART_BEAT, body: Bytes::from(body).into(), ..Command::default() }
 }
 
-async fn members(address: &str, group: &str) -> Outcome<i32> {
+async fn consumer_list_code(address: &str, group: &str) -> Outcome<i32> {
     let mut command = Command { code: request::GET_CONSUMER_LIST_BY_GROUP, ..Command::default() };
     command.ext.set("consumerGroup", group);
     Ok(Peer::new().ask(address, command).await?.code)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nothing_is_left_of_clients_that_went_while_their_requests_waited() -> Outcome<()> {
+async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> Outcome<()> {
     // More than there is room for news of closed connections.
-    const KNOWN: usize = 400;
+    const REGISTERED_CLIENTS: usize = 400;
     let (running, faults, address) =
         start("waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
-    let known: Vec<Peer> = (0..KNOWN).map(|_| Peer::new()).collect();
-    for peer in &known {
+    let registered: Vec<Peer> = (0..REGISTERED_CLIENTS).map(|_| Peer::new()).collect();
+    for peer in &registered {
         peer.call(&address, heartbeat("known")).await?;
     }
-    assert_eq!(members(&address, "known").await?, 0);
-    let written = hang(&faults, &address).await;
-    let fresh: Vec<Arc<Peer>> = (0..20).map(|_| Arc::new(Peer::new())).collect();
+    assert_eq!(consumer_list_code(&address, "known").await?, 0);
+    let written = hang_commit_log(&faults, &address).await;
+    let new_clients: Vec<Arc<Peer>> = (0..20).map(|_| Arc::new(Peer::new())).collect();
     let mut pull = pull_command("T", QueueOffset(0));
     pull.ext.set("queueId", "1");
     pull.ext.set("sysFlag", "6");
     pull.ext.set("suspendTimeoutMillis", "3600000");
-    for (number, peer) in fresh.iter().enumerate() {
+    for (number, peer) in new_clients.iter().enumerate() {
         let (peer, address) = (Arc::clone(peer), address.clone());
         let command = if number % 2 == 0 { heartbeat("fresh") } else { pull.clone() };
         tokio::spawn(async move { peer.ask(&address, command).await.map(drop).map_err(|error| error.to_string()) });
     }
-    until("all wait", || async { serving(&running).handle.waiting() == 20 }).await;
-    let went = || serving(&running).ports[0].closed(CloseReason::Peer);
-    let before = went();
-    known.iter().chain(fresh.iter().map(|peer| &**peer)).for_each(|peer| peer.hang_up(&address));
-    until("they are gone", || async { went() >= before + KNOWN as u64 + 20 }).await;
+    until("all wait", || async { serving(&running).handle.queued_requests() == 20 }).await;
+    let closed_connections = || serving(&running).ports[0].closed(CloseReason::Peer);
+    let before = closed_connections();
+    registered.iter().chain(new_clients.iter().map(|peer| &**peer)).for_each(|peer| peer.hang_up(&address));
+    until("they are gone", || async { closed_connections() >= before + REGISTERED_CLIENTS as u64 + 20 }).await;
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));
 
-    assert_eq!(members(&address, "known").await?, 1);
-    assert_eq!(members(&address, "fresh").await?, 1);
+    assert_eq!(consumer_list_code(&address, "known").await?, 1);
+    assert_eq!(consumer_list_code(&address, "fresh").await?, 1);
     until("no pull is held", || async {
         let Serving { handle, admission, .. } = serving(&running);
         handle.snapshot().await.is_some_and(|snapshot| snapshot.held_pulls == 0)

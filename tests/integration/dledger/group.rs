@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::broker::{self, Links, LocalLinks, RaftStatus, Started, Upstream};
+use mqcontainer::broker::{self, PeerChannels, LocalLinks, RaftStatus, StartedBroker, Upstream};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
-use mqcontainer::dispatch::{Dispatch, Opened};
+use mqcontainer::dispatch::{Dispatch, OpenPort};
 use mqcontainer::env::{Env, Tasks, mailbox};
 use mqcontainer::protocol::raft::{Envelope, MemberId};
 use mqcontainer::remoting::{Client, Limits, Service, Transport};
@@ -27,30 +27,30 @@ use crate::support::{Outcome, free_port, until};
 /// The brokers that are there, by number.
 type Handles = Arc<Mutex<BTreeMap<MemberId, broker::Handle>>>;
 
-pub struct Live {
-    pub started: Started,
-    requests: Opened,
+pub struct RunningBroker {
+    pub started: StartedBroker,
+    request_port: OpenPort,
 }
 
 pub struct Group {
     env: Env,
     transport: Arc<Transport>,
     config: Vec<Arc<Broker>>,
-    pub live: BTreeMap<u32, Live>,
+    pub running: BTreeMap<u32, RunningBroker>,
     handles: Handles,
-    shut_off: Arc<Mutex<BTreeSet<MemberId>>>,
+    isolated: Arc<Mutex<BTreeSet<MemberId>>>,
     envelopes: mailbox::Sender<Envelope>,
     local_links: watch::Sender<LocalLinks>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// A configuration with these brokers.
-pub fn config(folder: &Path, tables: &str) -> Config {
+pub fn config(dir: &Path, tables: &str) -> Config {
     let text = format!(
         "[container]\nlistenPort = {}\n[defaults]\nbrokerName = \"g\"\nbrokerIP1 = \"127.0.0.1\"\n\
          storePathRootDir = \"{}/n${{brokerId}}\"\nmappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\n{tables}",
         free_port(),
-        folder.display()
+        dir.display()
     );
     match Config::load(Path::new("container.toml"), text.as_bytes(), &container::outside()) {
         Ok((config, _)) => config,
@@ -59,12 +59,12 @@ pub fn config(folder: &Path, tables: &str) -> Config {
 }
 
 /// The members of a group; `lines` belong to each of them.
-fn members(folder: &Path, count: u32, lines: &str) -> Config {
+fn group_config(dir: &Path, count: u32, settings: &str) -> Config {
     let ports: Vec<(u16, u16)> = (0..count).map(|_| (free_port(), free_port())).collect();
-    let peer = |(number, (_, log)): (usize, &(u16, u16))| format!("n{number}-127.0.0.1:{log}");
+    let peer = |(number, (_, raft_port)): (usize, &(u16, u16))| format!("n{number}-127.0.0.1:{raft_port}");
     let peers: Vec<String> = ports.iter().enumerate().map(peer).collect();
     let broker = |(number, (main, _)): (usize, &(u16, u16))| {
-        format!("[[broker]]\ndLegerSelfId = \"n{number}\"\nlistenPort = {main}\n{lines}\n")
+        format!("[[broker]]\ndLegerSelfId = \"n{number}\"\nlistenPort = {main}\n{settings}\n")
     };
     let brokers: String = ports.iter().enumerate().map(broker).collect();
     let group = format!(
@@ -72,46 +72,46 @@ fn members(folder: &Path, count: u32, lines: &str) -> Config {
          raft.heartbeat_millis = 50\nraft.election_timeout_millis = [300, 600]\n{brokers}",
         peers.join(";")
     );
-    config(folder, &group)
+    config(dir, &group)
 }
 
-impl Live {
+impl RunningBroker {
     /// The ordered stop.
-    pub async fn end(self) {
+    pub async fn shutdown(self) {
         self.started.handle.stop().await;
-        self.requests.close().await;
-        self.started.links.cancel();
-        self.started.links.ended().await;
+        self.request_port.close().await;
+        self.started.replication_tasks.cancel();
+        self.started.replication_tasks.ended().await;
     }
 }
 
 impl Group {
-    pub fn new(count: u32, lines: &str) -> Outcome<Group> {
-        let folder = tempfile::tempdir()?;
-        let config = members(folder.path(), count, lines);
+    pub fn new(count: u32, settings: &str) -> Outcome<Group> {
+        let dir = tempfile::tempdir()?;
+        let config = group_config(dir.path(), count, settings);
         let env = container::environment(&config.container)?;
-        let (envelopes, posted) = mailbox::bounded(1_024);
-        let (handles, shut_off) = (Handles::default(), Arc::<Mutex<BTreeSet<MemberId>>>::default());
-        tokio::spawn(carry(posted, Arc::clone(&handles), Arc::clone(&shut_off)));
+        let (envelopes, outgoing) = mailbox::bounded(1_024);
+        let (handles, isolated) = (Handles::default(), Arc::<Mutex<BTreeSet<MemberId>>>::default());
+        tokio::spawn(deliver_envelopes(outgoing, Arc::clone(&handles), Arc::clone(&isolated)));
         Ok(Group {
             env,
             transport: Transport::new(Limits::default()),
             config: config.brokers.into_iter().map(Arc::new).collect(),
-            live: BTreeMap::new(),
+            running: BTreeMap::new(),
             handles,
-            shut_off,
+            isolated,
             envelopes,
             local_links: watch::channel(LocalLinks::new()).0,
-            folder,
+            dir,
         })
     }
 
     pub fn root(&self, member: u32) -> PathBuf {
-        self.folder.path().join(format!("n{member}"))
+        self.dir.path().join(format!("n{member}"))
     }
 
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub fn env(&self) -> &Env {
@@ -124,15 +124,15 @@ impl Group {
 
     pub async fn start(&mut self, member: u32) -> Outcome<()> {
         let config = Arc::clone(&self.config[member as usize]);
-        let live =
+        let running =
             start(&self.env, &self.transport, &config, self.envelopes.clone(), self.local_links.subscribe()).await?;
-        self.handles.lock().unwrap().insert(MemberId(member), live.started.handle.clone());
+        self.handles.lock().unwrap().insert(MemberId(member), running.started.handle.clone());
         // The last one is reached over TCP.
         if member < 2 {
             self.local_links
-                .send_modify(|local_links| drop(local_links.insert(MemberId(member), live.started.local_link.clone())));
+                .send_modify(|local_links| drop(local_links.insert(MemberId(member), running.started.local_link.clone())));
         }
-        self.live.insert(member, live);
+        self.running.insert(member, running);
         Ok(())
     }
 
@@ -141,27 +141,27 @@ impl Group {
         for member in 0..u32::try_from(self.config.len())? {
             self.start(member).await?;
         }
-        let is_sure = |member: &u32| {
+        let has_no_suspected_loss = |member: &u32| {
             std::fs::read_to_string(self.root(*member).join("raftState")).is_ok_and(|state| !state.contains("doubt="))
         };
-        until("no member is in doubt", || std::future::ready(self.live.keys().all(is_sure))).await;
+        until("no member is in doubt", || std::future::ready(self.running.keys().all(has_no_suspected_loss))).await;
         Ok(())
     }
 
-    fn forget(&mut self, member: u32) -> Live {
+    fn remove(&mut self, member: u32) -> RunningBroker {
         self.handles.lock().unwrap().remove(&MemberId(member));
         self.local_links.send_modify(|local_links| drop(local_links.remove(&MemberId(member))));
-        self.live.remove(&member).unwrap()
+        self.running.remove(&member).unwrap()
     }
 
     /// One broker is gone from one moment to the next; its neighbours go on.
     pub async fn kill(&mut self, member: u32) {
-        let live = self.forget(member);
-        live.started.ended.abort();
-        live.requests.close().await;
-        live.started.links.cancel();
-        let _aborted = live.started.ended.await;
-        live.started.links.ended().await;
+        let running = self.remove(member);
+        running.started.join_handle.abort();
+        running.request_port.close().await;
+        running.started.replication_tasks.cancel();
+        let _aborted = running.started.join_handle.await;
+        running.started.replication_tasks.ended().await;
         // Its jobs would have died with a process. Here they must not write into the folder of its next life.
         let pool = &self.env.pool;
         until("its jobs have ended", || std::future::ready(pool.waiting() == 0 && pool.running() == 0)).await;
@@ -169,39 +169,39 @@ impl Group {
 
     /// Envelopes reach it until it has stopped.
     pub async fn stop(&mut self, member: u32) {
-        self.live[&member].started.handle.stop().await;
-        self.forget(member).end().await;
+        self.running[&member].started.handle.stop().await;
+        self.remove(member).shutdown().await;
     }
 
     /// All of them at the same time, as a container does.
     pub async fn stop_all(&mut self) {
-        let handles = self.live.values().map(|live| live.started.handle.clone());
+        let handles = self.running.values().map(|running| running.started.handle.clone());
         let stopping: Vec<_> = handles.map(|handle| tokio::spawn(async move { handle.stop().await })).collect();
         for stopped in stopping {
             stopped.await.unwrap();
         }
-        for member in self.live.keys().copied().collect::<Vec<_>>() {
+        for member in self.running.keys().copied().collect::<Vec<_>>() {
             self.stop(member).await;
         }
     }
 
     /// Its envelopes are lost from now on, or pass again.
-    pub fn shut_off(&self, member: u32, is_off: bool) {
-        let mut shut_off = self.shut_off.lock().unwrap();
-        match is_off {
-            true => drop(shut_off.insert(MemberId(member))),
-            false => drop(shut_off.remove(&MemberId(member))),
+    pub fn isolated(&self, member: u32, is_isolated: bool) {
+        let mut isolated = self.isolated.lock().unwrap();
+        match is_isolated {
+            true => drop(isolated.insert(MemberId(member))),
+            false => drop(isolated.remove(&MemberId(member))),
         }
     }
 
     pub fn raft_status(&self, member: u32) -> Option<RaftStatus> {
-        *self.live.get(&member)?.started.raft.borrow()
+        *self.running.get(&member)?.started.raft_status.borrow()
     }
 
     /// The master among these, as it announces itself.
-    fn master(&self, among: &[u32]) -> Option<u32> {
-        let mut masters = among.iter().copied().filter(|member| {
-            let announced = self.live.get(member).map(|live| live.started.announcements.borrow().clone());
+    fn master(&self, candidates: &[u32]) -> Option<u32> {
+        let mut masters = candidates.iter().copied().filter(|member| {
+            let announced = self.running.get(member).map(|running| running.started.registrations.borrow().clone());
             announced.is_some_and(|announced| announced.role == Role::SyncMaster && announced.identity.id.0 == 0)
         });
         let found = masters.next();
@@ -209,10 +209,10 @@ impl Group {
     }
 
     /// Waits for one master among these members.
-    pub async fn leader(&self, among: &[u32]) -> u32 {
+    pub async fn leader(&self, candidates: &[u32]) -> u32 {
         let found = Cell::new(None);
         until("a leader", || async {
-            found.set(self.master(among));
+            found.set(self.master(candidates));
             found.get().is_some()
         })
         .await;
@@ -220,8 +220,8 @@ impl Group {
     }
 
     /// Waits until all logs have the same bytes.
-    pub async fn logs_become_equal(&self) {
-        let logs = || self.live.keys().map(|member| log(&self.root(*member))).collect::<Vec<_>>();
+    pub async fn wait_for_equal_logs(&self) {
+        let logs = || self.running.keys().map(|member| commit_log_bytes(&self.root(*member))).collect::<Vec<_>>();
         until("equal logs", || async {
             let logs = logs();
             logs.windows(2).all(|pair| pair[0] == pair[1])
@@ -231,7 +231,7 @@ impl Group {
 }
 
 /// The bytes of a commit log up to the last that is not zero.
-pub fn log(root: &Path) -> Vec<u8> {
+pub fn commit_log_bytes(root: &Path) -> Vec<u8> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(root.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
@@ -248,7 +248,7 @@ pub async fn start(
     config: &Arc<Broker>,
     envelopes: mailbox::Sender<Envelope>,
     local_links: watch::Receiver<LocalLinks>,
-) -> Outcome<Live> {
+) -> Outcome<RunningBroker> {
     let owner: Arc<str> = config.identity.to_string().into();
     let tasks = Tasks::new();
     let (ip, port) = (config.addresses.client, config.ports.ha);
@@ -260,7 +260,7 @@ pub async fn start(
         tokio::time::sleep(Duration::from_millis(50)).await;
         listening = tokio::net::TcpListener::bind(SocketAddr::new(ip, port)).await;
     }
-    let links = Links {
+    let links = PeerChannels {
         listener: Listener::Port(listening?),
         client: Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, None),
         upstream: Arc::new(watch::channel(Upstream::default()).0),
@@ -274,20 +274,20 @@ pub async fn start(
     let started = broker::start(Arc::clone(config), &env, Arc::new(Progress::default()), links).await?;
     let service: Arc<dyn Service> = Arc::new(started.handle.clone());
     let dispatch = Dispatch::new(transport, &tasks);
-    let requests = dispatch.open(&owner, SocketAddr::new(ip, config.ports.main), None, service)?;
-    Ok(Live { started, requests })
+    let request_port = dispatch.open(&owner, SocketAddr::new(ip, config.ports.main), None, service)?;
+    Ok(RunningBroker { started, request_port })
 }
 
 /// Brings envelopes to brokers that are there.
-async fn carry(mut posted: mailbox::Receiver<Envelope>, handles: Handles, shut_off: Arc<Mutex<BTreeSet<MemberId>>>) {
-    while let Some(Envelope { from, to, message, .. }) = posted.recv().await {
+async fn deliver_envelopes(mut outgoing: mailbox::Receiver<Envelope>, handles: Handles, isolated: Arc<Mutex<BTreeSet<MemberId>>>) {
+    while let Some(Envelope { from, to, message, .. }) = outgoing.recv().await {
         let is_lost = {
-            let shut_off = shut_off.lock().unwrap();
-            shut_off.contains(&from) || shut_off.contains(&to)
+            let isolated = isolated.lock().unwrap();
+            isolated.contains(&from) || isolated.contains(&to)
         };
         let handle = handles.lock().unwrap().get(&to).cloned();
         if let Some(handle) = handle.filter(|_| !is_lost) {
-            handle.deliver(from, message);
+            handle.deliver_raft_message(from, message);
         }
     }
 }

@@ -5,8 +5,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 
-use super::group::{Group, log};
-use super::{ALL, Producer, TOPIC, without};
+use super::group::{Group, commit_log_bytes};
+use super::{ALL_MEMBERS, Producer, TOPIC, all_except};
 use crate::support::{DEADLINE, Outcome, Peer, until};
 
 const QUEUE: QueueId = QueueId(0);
@@ -28,60 +28,60 @@ async fn committed(peer: &Peer, address: &str) -> Outcome<i64> {
 }
 
 /// How often a member's log says that the consumers stand there.
-fn records(group: &Group, member: u32, offset: i64) -> usize {
+fn count_offset_records(group: &Group, member: u32, offset: i64) -> usize {
     let record = format!("\"{TOPIC}@c\":{{\"0\":{offset}}}");
-    log(&group.root(member)).windows(record.len()).filter(|bytes| *bytes == record.as_bytes()).count()
+    commit_log_bytes(&group.root(member)).windows(record.len()).filter(|bytes| *bytes == record.as_bytes()).count()
 }
 
 /// Commits with whoever leads until all members have a record of it.
-async fn is_recorded(peer: &Peer, group: &Group, offset: i64) {
+async fn commit_until_replicated(peer: &Peer, group: &Group, offset: i64) {
     until("a record of the offset with every member", || async {
-        let leader = group.leader(&ALL).await;
+        let leader = group.leader(&ALL_MEMBERS).await;
         commit(peer, &group.address(leader), offset).await.is_ok()
-            && ALL.iter().all(|member| records(group, *member, offset) > 0)
+            && ALL_MEMBERS.iter().all(|member| count_offset_records(group, *member, offset) > 0)
     })
     .await;
 }
 
 /// What whoever leads among these says. It may lead no more when it is asked, on a busy machine at any time.
-async fn known(peer: &Peer, group: &Group, among: &[u32]) -> Outcome<i64> {
-    let asking = async {
+async fn offset_at_leader(peer: &Peer, group: &Group, candidates: &[u32]) -> Outcome<i64> {
+    let querying = async {
         loop {
-            if let Ok(offset) = committed(peer, &group.address(group.leader(among).await)).await {
+            if let Ok(offset) = committed(peer, &group.address(group.leader(candidates).await)).await {
                 return offset;
             }
         }
     };
-    Ok(tokio::time::timeout(DEADLINE, asking).await?)
+    Ok(tokio::time::timeout(DEADLINE, querying).await?)
 }
 
 /// No file of offsets is written in time, and who leads does so until it is stopped, on a loaded machine too.
-const LINES: &str = "flushConsumerOffsetInterval = 3600000\nraft.election_timeout_millis = [2500, 3500]";
+const SETTINGS: &str = "flushConsumerOffsetInterval = 3600000\nraft.election_timeout_millis = [2500, 3500]";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_survive_the_death_of_all_members() -> Outcome<()> {
+async fn offsets_survive_killing_all_members() -> Outcome<()> {
     let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: Vec::new() };
-    let mut group = Group::new(3, LINES)?;
+    let mut group = Group::new(3, SETTINGS)?;
     group.start_all().await?;
-    producer.send(&group, &ALL, 20).await?;
+    producer.send(&group, &ALL_MEMBERS, 20).await?;
     for offset in [7, 8] {
-        is_recorded(&producer.peer, &group, offset).await;
+        commit_until_replicated(&producer.peer, &group, offset).await;
     }
-    for member in ALL {
+    for member in ALL_MEMBERS {
         group.kill(member).await;
     }
     group.start_all().await?;
-    assert_eq!(known(&producer.peer, &group, &ALL).await?, 8);
+    assert_eq!(offset_at_leader(&producer.peer, &group, &ALL_MEMBERS).await?, 8);
     group.stop_all().await;
     Ok(())
 }
 
 /// Stops whoever leads, alone or with all others, right after two commits, of which the second has missed its turn. Who stops waits half a second for
 /// the others, which may be too short for a busy machine: then it is done again with the next offsets. Returns who led, and the offset.
-async fn stop_with_newest(peer: &Peer, group: &mut Group, from: i64, all_at_once: bool) -> Outcome<(u32, i64)> {
+async fn commit_then_stop_leader(peer: &Peer, group: &mut Group, from: i64, all_at_once: bool) -> Outcome<(u32, i64)> {
     let stopping = async {
         for offset in (from..).step_by(2) {
-            let leader = group.leader(&ALL).await;
+            let leader = group.leader(&ALL_MEMBERS).await;
             let address = group.address(leader);
             let is_committed =
                 commit(peer, &address, offset).await.is_ok() && commit(peer, &address, offset + 1).await.is_ok();
@@ -89,7 +89,7 @@ async fn stop_with_newest(peer: &Peer, group: &mut Group, from: i64, all_at_once
                 true => group.stop_all().await,
                 false => group.stop(leader).await,
             }
-            if is_committed && without(leader).iter().all(|member| records(group, *member, offset + 1) > 0) {
+            if is_committed && all_except(leader).iter().all(|member| count_offset_records(group, *member, offset + 1) > 0) {
                 return Ok((leader, offset + 1));
             }
             match all_at_once {
@@ -103,22 +103,22 @@ async fn stop_with_newest(peer: &Peer, group: &mut Group, from: i64, all_at_once
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_stops_leaves_the_newest_offsets() -> Outcome<()> {
+async fn graceful_shutdown_replicates_the_newest_offsets() -> Outcome<()> {
     let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: Vec::new() };
-    let mut group = Group::new(3, LINES)?;
+    let mut group = Group::new(3, SETTINGS)?;
     group.start_all().await?;
-    producer.send(&group, &ALL, 20).await?;
-    let (leader, newest) = stop_with_newest(&producer.peer, &mut group, 3, false).await?;
-    assert_eq!(known(&producer.peer, &group, &without(leader)).await?, newest);
+    producer.send(&group, &ALL_MEMBERS, 20).await?;
+    let (leader, newest) = commit_then_stop_leader(&producer.peer, &mut group, 3, false).await?;
+    assert_eq!(offset_at_leader(&producer.peer, &group, &all_except(leader)).await?, newest);
     group.start(leader).await?;
 
     // All at once; then the one that had led is away.
-    let (leader, newest) = stop_with_newest(&producer.peer, &mut group, newest + 1, true).await?;
-    let rest = without(leader);
-    for member in &rest {
+    let (leader, newest) = commit_then_stop_leader(&producer.peer, &mut group, newest + 1, true).await?;
+    let others = all_except(leader);
+    for member in &others {
         group.start(*member).await?;
     }
-    assert_eq!(known(&producer.peer, &group, &rest).await?, newest);
+    assert_eq!(offset_at_leader(&producer.peer, &group, &others).await?, newest);
     group.stop_all().await;
     Ok(())
 }

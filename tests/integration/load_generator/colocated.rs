@@ -7,9 +7,9 @@ use serde_json::Value;
 use crate::support::Outcome;
 
 #[test]
-fn it_compares_brokers_of_its_own_and_answers() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let output = folder.path().join("new/results");
+fn starts_its_own_brokers_and_writes_a_report() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let output = dir.path().join("new/results");
     let run = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.args(["bench", "colocated", "--quick", "--brokers", "2", "--output"]).arg(&output);
@@ -17,39 +17,39 @@ fn it_compares_brokers_of_its_own_and_answers() -> Outcome<()> {
     };
     let process = run()?;
     let id = process.id();
-    let ended = process.wait_with_output()?;
-    let (page, errors) = (String::from_utf8(ended.stdout)?, String::from_utf8(ended.stderr)?);
-    assert!(ended.status.success(), "{page}{errors}");
-    assert!(!page.contains("What went wrong"), "{page}{errors}");
-    for words in [
+    let finished = process.wait_with_output()?;
+    let (report, errors) = (String::from_utf8(finished.stdout)?, String::from_utf8(finished.stderr)?);
+    assert!(finished.status.success(), "{report}{errors}");
+    assert!(!report.contains("What went wrong"), "{report}{errors}");
+    for expected in [
         "one process: 2 of 2 for ",
         "a process each: 1 of 2 for ",
         "| 3 brokers: memory, MiB | ",
         "bench colocated --quick",
     ] {
-        assert!(page.contains(words), "{words}: {page}");
+        assert!(report.contains(expected), "{expected}: {report}");
     }
-    assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, page);
+    assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, report);
     assert!(std::fs::read_to_string(output.join("colocated.svg"))?.contains("<polyline"));
     let json: Value = serde_json::from_slice(&std::fs::read(output.join("colocated.json"))?)?;
     assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "six steps of two deployments");
-    let mut left =
+    let mut leftovers =
         std::fs::read_dir(std::env::temp_dir())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    assert_eq!(left.find(|name| name.starts_with(&format!("mqcontainer-bench-{id}-"))), None);
+    assert_eq!(leftovers.find(|name| name.starts_with(&format!("mqcontainer-bench-{id}-"))), None);
 
     // A result that is there stays as it is, and that is said before anything is measured.
-    let again = run()?.wait_with_output()?;
-    let errors = String::from_utf8(again.stderr)?;
-    assert!(!again.status.success() && errors.contains("colocated.md is there"), "{errors}");
-    assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, page);
+    let second_run = run()?.wait_with_output()?;
+    let errors = String::from_utf8(second_run.stderr)?;
+    assert!(!second_run.status.success() && errors.contains("colocated.md is there"), "{errors}");
+    assert_eq!(std::fs::read_to_string(output.join("colocated.md"))?, report);
     Ok(())
 }
 
 #[test]
-fn a_folder_without_java_is_told_before_anything_starts() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
+fn a_directory_without_java_jars_is_rejected_before_startup() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    let output = command.args(["bench", "colocated", "--quick", "--java"]).arg(folder.path()).output()?;
+    let output = command.args(["bench", "colocated", "--quick", "--java"]).arg(dir.path()).output()?;
     let errors = String::from_utf8(output.stderr)?;
     assert!(!output.status.success() && errors.contains("no lib/rocketmq-container-5"), "{errors}");
     Ok(())

@@ -11,118 +11,118 @@ use crate::child::Child;
 use crate::support::{Outcome, PATIENT, broker_table, free_port};
 
 /// `mqcontainer bench` in the folder of a container, so that it asks the NameServer that is configured there.
-fn bench(folder: &Path, arguments: &[&str]) -> Command {
+fn bench(dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    command.arg("bench").args(arguments).current_dir(folder).stdin(Stdio::null());
+    command.arg("bench").args(arguments).current_dir(dir).stdin(Stdio::null());
     command
 }
 
-fn text(output: &Output) -> (String, String) {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (text(&output.stdout), text(&output.stderr))
+fn output_text(output: &Output) -> (String, String) {
+    let output_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (output_text(&output.stdout), output_text(&output.stderr))
 }
 
 /// A load without an end of its own: something happens to the server meanwhile, then Ctrl-C ends it.
-struct Endless {
+struct BackgroundLoad {
     process: Process,
     progress: BufReader<ChildStderr>,
 }
 
-impl Endless {
-    fn start(server: &Child, more: &[&str]) -> Outcome<Endless> {
+impl BackgroundLoad {
+    fn start(server: &Child, extra_args: &[&str]) -> Outcome<BackgroundLoad> {
         // As pgrep prints them, and this one as a second line.
         let pids = format!("{}\n{}\n", server.id(), std::process::id());
-        let endless = ["send", "--warmup", "0s", "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
-        let mut command = bench(server.folder(), &[&endless, more].concat());
+        let base_args = ["send", "--warmup", "0s", "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
+        let mut command = bench(server.dir(), &[&base_args, extra_args].concat());
         let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let progress = BufReader::new(process.stderr.take().ok_or("no stderr")?);
-        let mut load = Endless { process, progress };
+        let mut load = BackgroundLoad { process, progress };
         load.wait_for(1, |rate| rate > 0.0)?;
         Ok(load)
     }
 
     /// So many seconds in a row have such a rate.
     fn wait_for(&mut self, seconds: usize, is_wanted: impl Fn(f64) -> bool) -> Outcome<()> {
-        let mut seen = 0;
-        while seen < seconds {
+        let mut matching_seconds = 0;
+        while matching_seconds < seconds {
             let mut line = String::new();
             if self.progress.read_line(&mut line)? == 0 {
                 return Err("the load has ended".into());
             }
             let rate = line.split(" messages/s").next().and_then(|before| before.rsplit(' ').next());
-            seen = if rate.and_then(|rate| rate.parse().ok()).is_some_and(&is_wanted) { seen + 1 } else { 0 };
+            matching_seconds = if rate.and_then(|rate| rate.parse().ok()).is_some_and(&is_wanted) { matching_seconds + 1 } else { 0 };
         }
         Ok(())
     }
 
     /// Exit code, table and JSON.
-    fn end(mut self, folder: &Path) -> Outcome<(Option<i32>, String, Value)> {
+    fn interrupt(mut self, dir: &Path) -> Outcome<(Option<i32>, String, Value)> {
         kill_process(Pid::from_child(&self.process), Signal::INT)?;
         let mut rest = String::new();
         self.progress.read_to_string(&mut rest)?;
         let output = self.process.wait_with_output()?;
-        let json = serde_json::from_slice(&std::fs::read(folder.join("result.json"))?)?;
-        Ok((output.status.code(), text(&output).0, json))
+        let json = serde_json::from_slice(&std::fs::read(dir.join("result.json"))?)?;
+        Ok((output.status.code(), output_text(&output).0, json))
     }
 }
 
-fn number(json: &Value, pointer: &str) -> u64 {
+fn u64_at(json: &Value, pointer: &str) -> u64 {
     json.pointer(pointer).and_then(Value::as_u64).unwrap_or_else(|| panic!("{pointer} in {json:#}"))
 }
 
 #[test]
-fn a_server_that_stands_still_at_the_end_is_seen_and_each_connection_has_requests() -> Outcome<()> {
+fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> Outcome<()> {
     let mut server = Child::start(2)?;
     server.wait_until_ready()?;
-    let load = Endless::start(&server, &["--connections", "3"]);
+    let load = BackgroundLoad::start(&server, &["--connections", "3"]);
     let id = Pid::from_raw(server.id().cast_signed()).ok_or("no such process")?;
     let (code, table, json) = load.and_then(|mut load| {
         kill_process(id, Signal::STOP)?;
         load.wait_for(2, |rate| rate == 0.0)?;
-        load.end(server.folder())
+        load.interrupt(server.dir())
     })?;
     kill_process(id, Signal::CONT)?;
     assert_eq!(code, Some(0), "{table}");
     // One on each of three connections to each of two brokers.
-    assert_eq!(number(&json, "/result/open_at_end/requests"), 6, "{table}");
-    assert!(number(&json, "/result/latency/max_us") > 500_000, "{table}");
+    assert_eq!(u64_at(&json, "/result/open_at_end/requests"), 6, "{table}");
+    assert!(u64_at(&json, "/result/latency/max_us") > 500_000, "{table}");
     let names = json["brokers"].as_array().unwrap().iter().map(|broker| broker["name"].as_str().unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["b0", "b1"]);
     // On a busy machine the first requests are given up before the end.
-    let is_told = ["\nopen at the end  ", "no answer in time"].iter().any(|words| table.contains(words));
-    assert!(is_told && table.contains("\nb1  "), "{table}");
+    let is_reported = ["\nopen at the end  ", "no answer in time"].iter().any(|phrase| table.contains(phrase));
+    assert!(is_reported && table.contains("\nb1  "), "{table}");
     Ok(())
 }
 
 #[test]
-fn a_server_that_dies_in_a_run_leaves_a_table() -> Outcome<()> {
+fn results_are_printed_when_the_server_dies_during_a_run() -> Outcome<()> {
     let mut server = Child::start(1)?;
     server.wait_until_ready()?;
-    let mut load = Endless::start(&server, &[])?;
+    let mut load = BackgroundLoad::start(&server, &[])?;
     kill_process(Pid::from_raw(server.id().cast_signed()).ok_or("no such process")?, Signal::KILL)?;
     load.wait_for(1, |rate| rate == 0.0)?;
-    let (code, table, json) = load.end(server.folder())?;
+    let (code, table, json) = load.interrupt(server.dir())?;
     assert_eq!(code, Some(2));
     assert!(table.contains(&format!("process {}", server.id())) && table.contains("ended during the run"), "{table}");
     assert!(table.contains("\nfailed: "), "{table}");
-    assert!(number(&json, "/result/messages") > 0);
-    assert_eq!(number(&json, "/server/ended/0"), u64::from(server.id()));
+    assert!(u64_at(&json, "/result/messages") > 0);
+    assert_eq!(u64_at(&json, "/server/ended/0"), u64::from(server.id()));
     Ok(())
 }
 
 #[test]
-fn refused_one_way_messages_are_not_sent() -> Outcome<()> {
+fn rejected_oneway_messages_are_not_counted_as_sent() -> Outcome<()> {
     let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n" + PATIENT;
     let mut server = Child::start_with(&tables)?;
     server.wait_until_ready()?;
     let send = |size: &str| {
         let options = ["send", "--mode", "oneway", "--size", size, "--warmup", "100ms", "--messages", "1000"];
-        bench(server.folder(), &options).output()
+        bench(server.dir(), &options).output()
     };
-    let (table, errors) = text(&send("1KiB")?);
+    let (table, errors) = output_text(&send("1KiB")?);
     assert!(table.contains("1000 in ") && !table.contains("failed"), "{table}{errors}");
     let refused = send("4KiB")?;
-    let (table, errors) = text(&refused);
+    let (table, errors) = output_text(&refused);
     let sent = table.lines().find_map(|line| line.strip_prefix("messages ")?.trim().split(' ').next());
     assert_eq!(sent, Some("0"), "{table}{errors}");
     assert!(errors.contains("1000 x not stored by the broker"), "{table}{errors}");
@@ -131,24 +131,24 @@ fn refused_one_way_messages_are_not_sent() -> Outcome<()> {
 }
 
 #[test]
-fn what_is_asked_wrongly_is_told_what_is_right() -> Outcome<()> {
+fn invalid_arguments_produce_helpful_errors() -> Outcome<()> {
     let mut server = Child::start(2)?;
     server.wait_until_ready()?;
-    let check = |arguments: &[&str], says: &str| {
-        let output = bench(server.folder(), arguments).output().unwrap();
-        let (table, errors) = text(&output);
-        assert!(!output.status.success() && errors.contains(says), "{arguments:?}: {table}{errors}");
+    let check = |arguments: &[&str], expected: &str| {
+        let output = bench(server.dir(), arguments).output().unwrap();
+        let (table, errors) = output_text(&output);
+        assert!(!output.status.success() && errors.contains(expected), "{arguments:?}: {table}{errors}");
     };
     check(&["send", "--broker", "nope"], "knows b0, b1");
     let send = ["send", "--warmup", "0s", "--messages", "10", "--topic", "only-there", "--broker", "b1"];
-    assert!(bench(server.folder(), &send).output()?.status.success());
+    assert!(bench(server.dir(), &send).output()?.status.success());
     check(&["send", "--topic", "only-there", "--broker", "b0"], "these have: b1");
     check(&["send", "--topic", "only-there", "--broker", "nope"], "knows b0, b1");
     check(&["send", "--server-pid", ""], "is the server running");
     check(&["send", "--server-pid", "4294967295"], "--server-pid 4294967295");
     check(&["send", "--warmup", "steady"], "--server-pid");
     for command in [&["--help"][..], &["send", "--help"]] {
-        let help = text(&bench(server.folder(), command).output()?).0;
+        let help = output_text(&bench(server.dir(), command).output()?).0;
         assert!(help.contains("--help") && !help.contains("--config"), "{help}");
     }
     Ok(())
@@ -159,11 +159,11 @@ fn a_configuration_after_bench_is_ignored_with_a_warning() -> Outcome<()> {
     const WARNING: &str = "warning: -c after bench has no effect";
     let mut server = Child::start_with(&(broker_table("b0", free_port()) + PATIENT))?;
     server.wait_until_ready()?;
-    let run = |folder: &Path, arguments: &str| {
+    let run = |dir: &Path, arguments: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        let output = command.args(arguments.split(' ')).current_dir(folder).output().unwrap();
-        assert!(output.status.success(), "{arguments}: {:?}", text(&output));
-        text(&output).1
+        let output = command.args(arguments.split(' ')).current_dir(dir).output().unwrap();
+        assert!(output.status.success(), "{arguments}: {:?}", output_text(&output));
+        output_text(&output).1
     };
     // The file does not exist, so reading it would fail.
     for arguments in [
@@ -172,19 +172,19 @@ fn a_configuration_after_bench_is_ignored_with_a_warning() -> Outcome<()> {
         "bench send --warmup 0s --messages 10 --config=missing.toml",
         "bench consume --warmup 0s --duration 1s -c missing.toml",
     ] {
-        assert!(run(server.folder(), arguments).contains(WARNING), "{arguments}");
+        assert!(run(server.dir(), arguments).contains(WARNING), "{arguments}");
     }
 
     // Before `bench`, the file names the NameServer. The other commands take it on either side.
-    let (elsewhere, file) = (tempfile::tempdir()?, server.folder().join("container.toml"));
-    let errors = run(elsewhere.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
+    let (other_dir, file) = (tempfile::tempdir()?, server.dir().join("container.toml"));
+    let errors = run(other_dir.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
     assert!(!errors.contains(WARNING), "{errors}");
     for arguments in ["-c missing.toml check", "check -c missing.toml", "run -c missing.toml"] {
         let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(arguments.split(' '))
-            .current_dir(server.folder())
+            .current_dir(server.dir())
             .output()?;
-        assert!(!output.status.success() && text(&output).1.contains("missing.toml"), "{arguments}");
+        assert!(!output.status.success() && output_text(&output).1.contains("missing.toml"), "{arguments}");
     }
     Ok(())
 }

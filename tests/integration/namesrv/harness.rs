@@ -15,7 +15,7 @@ use mqcontainer::remoting::{self, Client, Limits, Transport};
 /// Longest wait for anything that must happen; never a measure of speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-pub struct World {
+pub struct Harness {
     pub env: Env,
     pub transport: Arc<Transport>,
     pub client: Client,
@@ -24,11 +24,11 @@ pub struct World {
 pub struct NameServer {
     pub address: SocketAddr,
     pub handle: Handle,
-    listening: Tasks,
+    listener_tasks: Tasks,
 }
 
-impl World {
-    pub fn new() -> World {
+impl Harness {
+    pub fn new() -> Harness {
         let env = Env {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(SystemDisk),
@@ -38,18 +38,18 @@ impl World {
         };
         let transport = Transport::new(Limits::default());
         let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None);
-        World { env, transport, client }
+        Harness { env, transport, client }
     }
 
     /// Starts a NameServer with its files in `home`; port 0 takes a free one.
-    pub async fn name_server(&self, home: &Path, port: u16, settings: Settings) -> NameServer {
+    pub async fn start_name_server(&self, home: &Path, port: u16, settings: Settings) -> NameServer {
         let options = Options { kv_config: home.join("kvConfig.json"), settings, limits: namesrv::Limits::default() };
         let handle = namesrv::start(options, &self.env, &self.transport).await.unwrap();
         let listener = remoting::bind(([127, 0, 0, 1], port).into(), remoting::BACKLOG).unwrap();
         let address = listener.local_addr();
-        let listening = self.env.tasks.child();
-        listener.serve(&"namesrv".into(), Arc::new(handle.clone()), &self.transport, &listening);
-        NameServer { address, handle, listening }
+        let listener_tasks = self.env.tasks.child();
+        listener.serve(&"namesrv".into(), Arc::new(handle.clone()), &self.transport, &listener_tasks);
+        NameServer { address, handle, listener_tasks }
     }
 
     /// Asks and waits.
@@ -58,15 +58,15 @@ impl World {
     }
 
     /// Code, remark, fields and body of an answer as one text.
-    pub async fn ask(&self, server: &NameServer, command: Command) -> String {
-        show(&self.call(server, command).await)
+    pub async fn call_formatted(&self, server: &NameServer, command: Command) -> String {
+        format_response(&self.call(server, command).await)
     }
 }
 
 impl NameServer {
     pub async fn stop(self) {
-        self.listening.cancel();
-        self.listening.ended().await;
+        self.listener_tasks.cancel();
+        self.listener_tasks.ended().await;
         self.handle.stop().await;
     }
 }
@@ -80,13 +80,13 @@ pub fn request(code: i32, fields: &[(&str, &str)]) -> Command {
     command
 }
 
-pub fn show(answer: &Command) -> String {
-    let mut fields: Vec<String> = answer.ext.iter().map(|(name, value)| format!("{name}={value}")).collect();
+pub fn format_response(response: &Command) -> String {
+    let mut fields: Vec<String> = response.ext.iter().map(|(name, value)| format!("{name}={value}")).collect();
     fields.sort();
-    let body = answer.body.to_bytes();
+    let body = response.body.to_bytes();
     let parts = [
-        Some(answer.code.to_string()),
-        answer.remark.as_deref().map(|remark| remark.lines().next().unwrap_or_default().to_owned()),
+        Some(response.code.to_string()),
+        response.remark.as_deref().map(|remark| remark.lines().next().unwrap_or_default().to_owned()),
         (!fields.is_empty()).then(|| fields.join(" ")),
         (!body.is_empty()).then(|| String::from_utf8_lossy(&body).into_owned()),
     ];
@@ -94,7 +94,7 @@ pub fn show(answer: &Command) -> String {
 }
 
 /// The body of a registration with these topics.
-pub fn topics(version: i64, names: &[&str]) -> RegisterBrokerBody {
+pub fn registration_body(version: i64, names: &[&str]) -> RegisterBrokerBody {
     let mut body = RegisterBrokerBody::default();
     let wrapper = &mut body.topic_config_serialize_wrapper;
     wrapper.data_version.counter = version;

@@ -4,26 +4,26 @@ use mqcontainer::namesrv::{Rules, Settings};
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::command::Command;
 
-use crate::namesrv::harness::{World, request, topics};
+use crate::namesrv::harness::{Harness, request, registration_body};
 
 const BROKER: [(&str, &str); 4] = [("brokerName", "a"), ("brokerAddr", "h:1"), ("clusterName", "c"), ("brokerId", "0")];
 
 fn register() -> Command {
     let mut command = request(code::REGISTER_BROKER, &BROKER);
     command.ext.set("haServerAddr", "h:2");
-    Command { body: topics(1, &["T", "U"]).encode().into(), ..command }
+    Command { body: registration_body(1, &["T", "U"]).encode().into(), ..command }
 }
 
 /// Sends the requests in order to a NameServer of its own and compares all answers.
-async fn check(settings: Settings, conversation: &[(Command, &str)]) {
+async fn check(settings: Settings, exchanges: &[(Command, &str)]) {
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
-    let server = world.name_server(home.path(), 0, settings).await;
-    let mut answers = Vec::new();
-    for (command, _) in conversation {
-        answers.push(world.ask(&server, command.clone()).await);
+    let harness = Harness::new();
+    let server = harness.start_name_server(home.path(), 0, settings).await;
+    let mut responses = Vec::new();
+    for (command, _) in exchanges {
+        responses.push(harness.call_formatted(&server, command.clone()).await);
     }
-    assert_eq!(answers, conversation.iter().map(|(_, expected)| (*expected).to_owned()).collect::<Vec<_>>());
+    assert_eq!(responses, exchanges.iter().map(|(_, expected)| (*expected).to_owned()).collect::<Vec<_>>());
     server.stop().await;
 }
 
@@ -31,7 +31,7 @@ const ROUTE: &str = "0 | {\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"h:1\"},\"br
 const NO_ROUTE: &str = "17 | No topic route info in name server for the topic: T";
 
 #[tokio::test]
-async fn brokers_register_ask_beat_and_leave() {
+async fn brokers_register_query_heartbeat_and_unregister() {
     let route = || request(code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
     let version = |counter| Command {
         body: format!("{{\"counter\":{counter},\"stateVersion\":0,\"timestamp\":0}}").into_bytes().into(),
@@ -39,9 +39,9 @@ async fn brokers_register_ask_beat_and_leave() {
     };
     let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
     let zone = [("topic", "T"), ("__ZONE_MODE", "true"), ("__ZONE_NAME", "z")];
-    let elsewhere = request(code::GET_ROUTEINFO_BY_TOPIC, &zone);
-    let mut damaged = register();
-    damaged.ext.set("bodyCrc32", 1);
+    let other_zone = request(code::GET_ROUTEINFO_BY_TOPIC, &zone);
+    let mut bad_crc = register();
+    bad_crc.ext.set("bodyCrc32", 1);
     let mut nameless = register();
     nameless.ext = request(0, &BROKER[1..]).ext;
     check(
@@ -51,7 +51,7 @@ async fn brokers_register_ask_beat_and_leave() {
             (version(1), "0 | changed=true"),
             (register(), "0"),
             (route(), ROUTE),
-            (elsewhere, "0 | {\"brokerDatas\":[],\"filterServerTable\":{},\"queueDatas\":[]}"),
+            (other_zone, "0 | {\"brokerDatas\":[],\"filterServerTable\":{},\"queueDatas\":[]}"),
             (version(1), "0 | changed=false | {\"counter\":1,\"stateVersion\":0,\"timestamp\":0}"),
             (version(2), "0 | changed=true | {\"counter\":1,\"stateVersion\":0,\"timestamp\":0}"),
             (request(code::BROKER_HEARTBEAT, &BROKER), "0"),
@@ -68,13 +68,13 @@ async fn brokers_register_ask_beat_and_leave() {
     .await;
     let crc = "1 | crc32 not match: the header says 1, the body has ";
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
-    let answer = world.ask(&server, damaged).await;
-    assert!(answer.starts_with(crc), "{answer}");
+    let harness = Harness::new();
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let response = harness.call_formatted(&server, bad_crc).await;
+    assert!(response.starts_with(crc), "{response}");
     let garbage = Command { body: b"{\"topicConfigSerializeWrapper\":[".to_vec().into(), ..register() };
-    let answer = world.ask(&server, garbage).await;
-    assert!(answer.starts_with("1 | the registration cannot be read"), "{answer}");
+    let response = harness.call_formatted(&server, garbage).await;
+    assert!(response.starts_with("1 | the registration cannot be read"), "{response}");
     server.stop().await;
 }
 
@@ -82,7 +82,7 @@ async fn brokers_register_ask_beat_and_leave() {
 async fn tools_list_and_change_topics() {
     let names = |list: &str| format!("0 | {{\"topicList\":[{list}]}}");
     let (both, none, one) = (names("\"T\",\"U\""), names(""), names("\"U\""));
-    let single = Command {
+    let register_topic = Command {
         body: b"{\"queueDatas\":[{\"brokerName\":\"a\",\"perm\":6,\"readQueueNums\":4,\"writeQueueNums\":4,\"topicSysFlag\":3}]}"
             .to_vec()
             .into(),
@@ -107,7 +107,7 @@ async fn tools_list_and_change_topics() {
             (request(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]), "0 | addTopicCount=2"),
             (request(code::DELETE_TOPIC_IN_NAMESRV, &[("topic", "T"), ("clusterName", "c")]), "0"),
             (request(code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[]), &one),
-            (single, "0"),
+            (register_topic, "0"),
             (request(code::GET_UNIT_TOPIC_LIST, &[]), "0 | {\"topicList\":[\"S\"]}"),
             (request(code::GET_HAS_UNIT_SUB_TOPIC_LIST, &[]), "0 | {\"topicList\":[\"S\"]}"),
             (request(code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST, &[]), &none),
@@ -153,32 +153,32 @@ async fn settings_are_read_and_changed() {
 }
 
 #[tokio::test]
-async fn key_values_survive_a_restart_and_damage_is_reported() {
+async fn kv_config_survives_restart_and_corruption_is_reported() {
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
+    let harness = Harness::new();
     let put = |key: &str| request(code::PUT_KV_CONFIG, &[("namespace", "n"), ("key", key), ("value", "v")]);
     let get = |key: &str| request(code::GET_KV_CONFIG, &[("namespace", "n"), ("key", key)]);
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
-    let answers = [
-        world.ask(&server, put("k")).await,
-        world.ask(&server, put("gone")).await,
-        world.ask(&server, request(code::DELETE_KV_CONFIG, &[("namespace", "n"), ("key", "gone")])).await,
-        world.ask(&server, put("")).await,
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let responses = [
+        harness.call_formatted(&server, put("k")).await,
+        harness.call_formatted(&server, put("gone")).await,
+        harness.call_formatted(&server, request(code::DELETE_KV_CONFIG, &[("namespace", "n"), ("key", "gone")])).await,
+        harness.call_formatted(&server, put("")).await,
     ];
-    assert_eq!(answers, ["0", "0", "0", "1 | namespace or key is null"]);
+    assert_eq!(responses, ["0", "0", "0", "1 | namespace or key is null"]);
     server.stop().await;
     let file = std::path::Path::new("kvConfig.json");
     assert_eq!(std::fs::read_to_string(home.path().join(file)).unwrap(), "{\"configTable\":{\"n\":{\"k\":\"v\"}}}");
 
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
-    let answers = [
-        world.ask(&server, get("k")).await,
-        world.ask(&server, get("gone")).await,
-        world.ask(&server, request(code::GET_KVLIST_BY_NAMESPACE, &[("namespace", "n")])).await,
-        world.ask(&server, request(code::GET_KVLIST_BY_NAMESPACE, &[("namespace", "m")])).await,
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let responses = [
+        harness.call_formatted(&server, get("k")).await,
+        harness.call_formatted(&server, get("gone")).await,
+        harness.call_formatted(&server, request(code::GET_KVLIST_BY_NAMESPACE, &[("namespace", "n")])).await,
+        harness.call_formatted(&server, request(code::GET_KVLIST_BY_NAMESPACE, &[("namespace", "m")])).await,
     ];
     assert_eq!(
-        answers,
+        responses,
         [
             "0 | value=v",
             "22 | No config item, Namespace: n Key: gone",
@@ -194,68 +194,68 @@ async fn key_values_survive_a_restart_and_damage_is_reported() {
         settings: Settings::default(),
         limits: mqcontainer::namesrv::Limits::default(),
     };
-    let error = mqcontainer::namesrv::start(options, &world.env, &world.transport).await.err().unwrap().to_string();
+    let error = mqcontainer::namesrv::start(options, &harness.env, &harness.transport).await.err().unwrap().to_string();
     assert!(error.contains("kvConfig.json") && error.contains("repair the file"), "{error}");
 }
 
 #[tokio::test]
-async fn a_change_that_cannot_be_written_is_not_called_a_success() {
+async fn kv_change_that_cannot_be_saved_returns_an_error() {
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
+    let harness = Harness::new();
     // A folder where the file belongs.
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
     std::fs::create_dir_all(home.path().join("kvConfig.json/in-the-way")).unwrap();
     let put = request(code::PUT_KV_CONFIG, &[("namespace", "n"), ("key", "k"), ("value", "v")]);
-    let answer = world.ask(&server, put).await;
-    assert!(answer.starts_with("1 | the change is in force, but could not be written to "), "{answer}");
+    let response = harness.call_formatted(&server, put).await;
+    assert!(response.starts_with("1 | the change is in force, but could not be written to "), "{response}");
     server.stop().await;
 }
 
 #[tokio::test]
-async fn two_name_servers_do_not_take_each_others_keys() {
+async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
-    let first = world.name_server(home.path(), 0, Settings::default()).await;
-    let second = world.name_server(home.path(), 0, Settings::default()).await;
+    let harness = Harness::new();
+    let first = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let second = harness.start_name_server(home.path(), 0, Settings::default()).await;
     let put = |key: &str| request(code::PUT_KV_CONFIG, &[("namespace", "n"), ("key", key), ("value", "v")]);
-    assert_eq!(world.ask(&first, put("k")).await, "0");
-    let refused = world.ask(&second, put("other")).await;
+    assert_eq!(harness.call_formatted(&first, put("k")).await, "0");
+    let refused = harness.call_formatted(&second, put("other")).await;
     assert!(refused.starts_with("1 | ") && refused.ends_with("give this one its own with kvConfigPath"), "{refused}");
     first.stop().await;
     // What it has in memory is older than the file.
-    let refused = world.ask(&second, put("other")).await;
+    let refused = harness.call_formatted(&second, put("other")).await;
     assert!(refused.contains("has changed this file since this one read it: start this one again"), "{refused}");
-    let kept = || std::fs::read_to_string(home.path().join("kvConfig.json")).unwrap();
-    assert_eq!(kept(), "{\"configTable\":{\"n\":{\"k\":\"v\"}}}");
+    let saved = || std::fs::read_to_string(home.path().join("kvConfig.json")).unwrap();
+    assert_eq!(saved(), "{\"configTable\":{\"n\":{\"k\":\"v\"}}}");
     second.stop().await;
 
-    let first = world.name_server(home.path(), 0, Settings::default()).await;
-    let second = world.name_server(home.path(), 0, Settings::default()).await;
+    let first = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let second = harness.start_name_server(home.path(), 0, Settings::default()).await;
     first.stop().await;
-    assert_eq!(world.ask(&second, put("other")).await, "0", "nothing was written since it began");
-    assert_eq!(kept(), "{\"configTable\":{\"n\":{\"k\":\"v\",\"other\":\"v\"}}}");
+    assert_eq!(harness.call_formatted(&second, put("other")).await, "0", "nothing was written since it began");
+    assert_eq!(saved(), "{\"configTable\":{\"n\":{\"k\":\"v\",\"other\":\"v\"}}}");
     second.stop().await;
 }
 
 #[tokio::test]
-async fn a_broker_closed_for_writes_stays_so_when_the_name_server_starts_again() {
-    let (home, world) = (tempfile::tempdir().unwrap(), World::new());
+async fn wiped_write_permission_survives_restart() {
+    let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
     let wipe = || request(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]);
     let add = || request(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]);
     let route = || request(code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
-    let closed = ROUTE.replace("\"perm\":6", "\"perm\":4");
+    let read_only_route = ROUTE.replace("\"perm\":6", "\"perm\":4");
     let file = home.path().join("kvConfig.json.unwritable");
     let run = async |changes: &[(Command, &str)], expected: &str| {
-        let server = world.name_server(home.path(), 0, Settings::default()).await;
-        assert_eq!(world.ask(&server, register()).await, "0");
-        for (change, answer) in changes {
-            assert_eq!(world.ask(&server, change.clone()).await, *answer);
+        let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+        assert_eq!(harness.call_formatted(&server, register()).await, "0");
+        for (change, response) in changes {
+            assert_eq!(harness.call_formatted(&server, change.clone()).await, *response);
         }
-        assert_eq!(world.ask(&server, route()).await, expected);
+        assert_eq!(harness.call_formatted(&server, route()).await, expected);
         server.stop().await;
     };
-    run(&[(wipe(), "0 | wipeTopicCount=2")], &closed).await;
-    run(&[], &closed).await;
+    run(&[(wipe(), "0 | wipeTopicCount=2")], &read_only_route).await;
+    run(&[], &read_only_route).await;
     run(&[(add(), "0 | addTopicCount=2")], ROUTE).await;
     run(&[], ROUTE).await;
     // A damaged file costs what is in it, no more.
@@ -263,64 +263,64 @@ async fn a_broker_closed_for_writes_stays_so_when_the_name_server_starts_again()
     run(&[], ROUTE).await;
 
     // Without a folder it holds until the end, as in Java.
-    let nowhere = home.path().join("nowhere");
-    let server = world.name_server(&nowhere, 0, Settings::default()).await;
-    std::fs::write(&nowhere, "a file").unwrap();
-    assert_eq!(world.ask(&server, register()).await, "0");
-    assert_eq!(world.ask(&server, wipe()).await, "0 | wipeTopicCount=2");
-    assert_eq!(world.ask(&server, route()).await, closed);
+    let blocked_dir = home.path().join("nowhere");
+    let server = harness.start_name_server(&blocked_dir, 0, Settings::default()).await;
+    std::fs::write(&blocked_dir, "a file").unwrap();
+    assert_eq!(harness.call_formatted(&server, register()).await, "0");
+    assert_eq!(harness.call_formatted(&server, wipe()).await, "0 | wipeTopicCount=2");
+    assert_eq!(harness.call_formatted(&server, route()).await, read_only_route);
     server.stop().await;
 }
 
 #[tokio::test]
-async fn members_are_told_about_their_new_lowest_id() {
+async fn members_are_notified_of_min_broker_id_change() {
     let home = tempfile::tempdir().unwrap();
-    let world = World::new();
+    let harness = Harness::new();
     let rules = Rules { support_acting_master: true, notify_min_broker_id_changed: true, ..Rules::default() };
-    let server = world.name_server(home.path(), 0, Settings { rules, ..Settings::default() }).await;
-    let slave = Slave::start(&world);
+    let server = harness.start_name_server(home.path(), 0, Settings { rules, ..Settings::default() }).await;
+    let slave = FakeSlave::start(&harness);
     let mut master = register();
     master.ext.set("enableActingMaster", true);
-    assert_eq!(world.ask(&server, master).await, "0");
+    assert_eq!(harness.call_formatted(&server, master).await, "0");
     let mut second = register();
     second.ext.set("enableActingMaster", true);
     second.ext.set("brokerId", 1);
     second.ext.set("brokerAddr", slave.address);
-    assert_eq!(world.ask(&server, second).await, "0 | haServerAddr=h:2 masterAddr=h:1");
-    assert_eq!(world.ask(&server, request(code::UNREGISTER_BROKER, &BROKER)).await, "0");
+    assert_eq!(harness.call_formatted(&server, second).await, "0 | haServerAddr=h:2 masterAddr=h:1");
+    assert_eq!(harness.call_formatted(&server, request(code::UNREGISTER_BROKER, &BROKER)).await, "0");
     let push = slave.next().await;
     let fields = ["minBrokerId", "brokerName", "minBrokerAddr", "offlineBrokerAddr", "haBrokerAddr"];
-    let told = fields.map(|field| push.ext.get(field).map(str::to_owned));
-    let own = Some(slave.address.to_string());
+    let values = fields.map(|field| push.ext.get(field).map(str::to_owned));
+    let slave_address = Some(slave.address.to_string());
     assert_eq!(
-        (push.code, push.is_oneway(), told),
-        (code::NOTIFY_MIN_BROKER_ID_CHANGE, true, [Some("1".into()), Some("a".into()), own, Some("h:1".into()), None],)
+        (push.code, push.is_oneway(), values),
+        (code::NOTIFY_MIN_BROKER_ID_CHANGE, true, [Some("1".into()), Some("a".into()), slave_address, Some("h:1".into()), None],)
     );
     server.stop().await;
 }
 
 /// A port that keeps what it is sent.
-struct Slave {
+struct FakeSlave {
     address: std::net::SocketAddr,
     pushes: tokio::sync::Mutex<mqcontainer::env::mailbox::Receiver<Command>>,
 }
 
-struct Keep(mqcontainer::env::mailbox::Sender<Command>);
+struct RequestRecorder(mqcontainer::env::mailbox::Sender<Command>);
 
-impl mqcontainer::remoting::Service for Keep {
+impl mqcontainer::remoting::Service for RequestRecorder {
     fn request(&self, request: mqcontainer::remoting::Request) {
         self.0.try_send(request.command).unwrap();
     }
     fn closed(&self, _connection: &mqcontainer::remoting::Connection) {}
 }
 
-impl Slave {
-    fn start(world: &World) -> Slave {
+impl FakeSlave {
+    fn start(harness: &Harness) -> FakeSlave {
         let (sender, receiver) = mqcontainer::env::mailbox::bounded(16);
         let listener = mqcontainer::remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
         let address = listener.local_addr();
-        listener.serve(&"slave".into(), std::sync::Arc::new(Keep(sender)), &world.transport, &world.env.tasks);
-        Slave { address, pushes: tokio::sync::Mutex::new(receiver) }
+        listener.serve(&"slave".into(), std::sync::Arc::new(RequestRecorder(sender)), &harness.transport, &harness.env.tasks);
+        FakeSlave { address, pushes: tokio::sync::Mutex::new(receiver) }
     }
 
     async fn next(&self) -> Command {

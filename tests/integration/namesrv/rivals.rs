@@ -10,10 +10,10 @@ use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::{self, Connection, ReplySlot, Request, Service};
 
-use crate::namesrv::harness::{DEADLINE, NameServer, World, request, topics};
+use crate::namesrv::harness::{DEADLINE, NameServer, Harness, request, registration_body};
 
 /// A broker as far as a NameServer asks it.
-struct Broker {
+struct FakeBroker {
     address: SocketAddr,
     /// What it was told oneway.
     pushes: Receiver<Command>,
@@ -21,152 +21,152 @@ struct Broker {
     hangs: Arc<AtomicBool>,
 }
 
-struct Answers {
+struct FakeBrokerService {
     is_master: bool,
     address: SocketAddr,
-    runs: &'static str,
+    uptime: &'static str,
     log_end: u64,
     pushes: Sender<Command>,
     hangs: Arc<AtomicBool>,
-    unanswered: Mutex<Vec<ReplySlot>>,
+    pending_replies: Mutex<Vec<ReplySlot>>,
 }
 
 const HOUR: &str = "[ 0 days, 1 hours, 0 minutes, 1 seconds ]";
 const MINUTE: &str = "[ 0 days, 0 hours, 1 minutes, 0 seconds ]";
 const SECOND: &str = "[ 0 days, 0 hours, 0 minutes, 1 seconds ]";
 
-impl Service for Answers {
+impl Service for FakeBrokerService {
     fn request(&self, Request { command, reply, .. }: Request) {
         if self.hangs.load(Ordering::Relaxed) {
-            return self.unanswered.lock().unwrap().push(reply);
+            return self.pending_replies.lock().unwrap().push(reply);
         }
-        let mut answer = Command::default();
+        let mut response = Command::default();
         match command.code {
-            code::EXCHANGE_BROKER_HA_INFO if self.is_master => answer.ext.set("masterAddress", self.address),
+            code::EXCHANGE_BROKER_HA_INFO if self.is_master => response.ext.set("masterAddress", self.address),
             code::EXCHANGE_BROKER_HA_INFO => {}
             code::GET_BROKER_RUNTIME_INFO => {
-                let table = format!("{{\"runtime\":\"{}\",\"commitLogMaxOffset\":\"{}\"}}", self.runs, self.log_end);
-                answer.body = format!("{{\"table\":{table}}}").into_bytes().into();
+                let table = format!("{{\"runtime\":\"{}\",\"commitLogMaxOffset\":\"{}\"}}", self.uptime, self.log_end);
+                response.body = format!("{{\"table\":{table}}}").into_bytes().into();
             }
             _ => return self.pushes.try_send(command).unwrap(),
         }
-        reply.answer(answer);
+        reply.respond(response);
     }
 
     fn closed(&self, _connection: &Connection) {}
 }
 
-impl Broker {
-    fn start(world: &World, (runs, log_end): (&'static str, u64), is_master: bool) -> Broker {
+impl FakeBroker {
+    fn start(harness: &Harness, (uptime, log_end): (&'static str, u64), is_master: bool) -> FakeBroker {
         let (sender, pushes) = mailbox::bounded(16);
         let listener = remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
         let address = listener.local_addr();
         let hangs = Arc::<AtomicBool>::default();
-        let (pushes_to, unanswered) = (sender, Mutex::default());
-        let answers =
-            Answers { is_master, address, runs, log_end, pushes: pushes_to, hangs: Arc::clone(&hangs), unanswered };
-        listener.serve(&"broker".into(), Arc::new(answers), &world.transport, &world.env.tasks);
-        Broker { address, pushes, hangs }
+        let (push_sender, pending_replies) = (sender, Mutex::default());
+        let service =
+            FakeBrokerService { is_master, address, uptime, log_end, pushes: push_sender, hangs: Arc::clone(&hangs), pending_replies };
+        listener.serve(&"broker".into(), Arc::new(service), &harness.transport, &harness.env.tasks);
+        FakeBroker { address, pushes, hangs }
     }
 }
 
-async fn register(world: &World, server: &NameServer, address: SocketAddr, id: i64, state: i64) -> Command {
+async fn register(harness: &Harness, server: &NameServer, address: SocketAddr, id: i64, state_version: i64) -> Command {
     let mut command = request(code::REGISTER_BROKER, &[("brokerName", "a"), ("clusterName", "c")]);
     command.ext.set("brokerAddr", address);
     command.ext.set("brokerId", id);
     command.ext.set("haServerAddr", "h:2");
-    let mut body = topics(1, &["T", "U"]);
-    body.topic_config_serialize_wrapper.data_version.state_version = state;
-    world.call(server, Command { body: body.encode().into(), ..command }).await
+    let mut body = registration_body(1, &["T", "U"]);
+    body.topic_config_serialize_wrapper.data_version.state_version = state_version;
+    harness.call(server, Command { body: body.encode().into(), ..command }).await
 }
 
 /// Registers `first`, then `second`, and says who is the master and what the second one heard.
-async fn served(first: SocketAddr, second: SocketAddr, world: &World, (id, state): (i64, i64)) -> (bool, Command) {
+async fn register_both(first: SocketAddr, second: SocketAddr, harness: &Harness, (id, state_version): (i64, i64)) -> (bool, Command) {
     let home = tempfile::tempdir().unwrap();
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
-    assert_eq!(register(world, &server, first, 0, 0).await.code, 0);
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    assert_eq!(register(harness, &server, first, 0, 0).await.code, 0);
     if id > 0 {
-        assert_eq!(register(world, &server, second, id, state).await.code, 0);
+        assert_eq!(register(harness, &server, second, id, state_version).await.code, 0);
     }
-    let answer = register(world, &server, second, 0, state).await;
+    let response = register(harness, &server, second, 0, state_version).await;
     let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
-    let members = world.ask(&server, members).await;
+    let members = harness.call_formatted(&server, members).await;
     server.stop().await;
-    (members.contains(&format!("\"0\":\"{second}\"")), answer)
+    (members.contains(&format!("\"0\":\"{second}\"")), response)
 }
 
 #[tokio::test]
-async fn of_two_living_masters_the_one_that_runs_longer_is_served() {
-    let world = World::new();
-    let old = Broker::start(&world, (HOUR, 100), true);
-    let mut new = Broker::start(&world, (SECOND, 500), true);
-    let (is_new, answer) = served(old.address, new.address, &world, (0, 0)).await;
-    let remark = answer.remark.unwrap_or_default();
-    assert!(!is_new && answer.code == 1 && remark.contains(&old.address.to_string()), "{remark}");
-    assert_eq!(answer.ext.get("masterAddr").map(str::to_owned), Some(old.address.to_string()));
+async fn master_with_longer_uptime_wins() {
+    let harness = Harness::new();
+    let old = FakeBroker::start(&harness, (HOUR, 100), true);
+    let mut new = FakeBroker::start(&harness, (SECOND, 500), true);
+    let (is_new, response) = register_both(old.address, new.address, &harness, (0, 0)).await;
+    let remark = response.remark.unwrap_or_default();
+    assert!(!is_new && response.code == 1 && remark.contains(&old.address.to_string()), "{remark}");
+    assert_eq!(response.ext.get("masterAddr").map(str::to_owned), Some(old.address.to_string()));
 
     // A NameServer that has just started hears of the new one first; that one is told to ask again.
-    let (is_old, answer) = served(new.address, old.address, &world, (0, 0)).await;
-    assert!(is_old && answer.code == 0, "{:?}", answer.remark);
+    let (is_old, response) = register_both(new.address, old.address, &harness, (0, 0)).await;
+    assert!(is_old && response.code == 0, "{:?}", response.remark);
     let push = tokio::time::timeout(DEADLINE, new.pushes.recv()).await.unwrap().unwrap();
     assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
 }
 
 #[tokio::test]
-async fn of_two_that_began_about_the_same_time_the_longer_log_is_served() {
-    let world = World::new();
+async fn longer_log_wins_when_uptimes_are_similar() {
+    let harness = Harness::new();
     // Both hosts were without power, and that of the old copy was faster.
-    let mut copy = Broker::start(&world, (MINUTE, 100), true);
-    let master = Broker::start(&world, (SECOND, 500), true);
-    let (is_master, answer) = served(copy.address, master.address, &world, (0, 0)).await;
-    assert!(is_master && answer.code == 0, "{:?}", answer.remark);
-    let push = tokio::time::timeout(DEADLINE, copy.pushes.recv()).await.unwrap().unwrap();
+    let mut stale = FakeBroker::start(&harness, (MINUTE, 100), true);
+    let master = FakeBroker::start(&harness, (SECOND, 500), true);
+    let (is_master, response) = register_both(stale.address, master.address, &harness, (0, 0)).await;
+    assert!(is_master && response.code == 0, "{:?}", response.remark);
+    let push = tokio::time::timeout(DEADLINE, stale.pushes.recv()).await.unwrap().unwrap();
     assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
-    let (is_copy, answer) = served(master.address, copy.address, &world, (0, 0)).await;
-    let remark = answer.remark.unwrap_or_default();
-    assert!(!is_copy && remark.contains("has more in its log than this one"), "{remark}");
+    let (is_stale, response) = register_both(master.address, stale.address, &harness, (0, 0)).await;
+    let remark = response.remark.unwrap_or_default();
+    assert!(!is_stale && remark.contains("has more in its log than this one"), "{remark}");
 }
 
 #[tokio::test]
-async fn a_master_that_is_slow_keeps_its_place_and_the_other_one_asks_again() {
-    let (home, world) = (tempfile::tempdir().unwrap(), World::new());
-    let master = Broker::start(&world, (HOUR, 500), true);
-    let copy = Broker::start(&world, (SECOND, 100), true);
-    let server = world.name_server(home.path(), 0, Settings::default()).await;
-    assert_eq!(register(&world, &server, master.address, 0, 0).await.code, 0);
+async fn unresponsive_master_stays_registered_and_the_other_retries() {
+    let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
+    let master = FakeBroker::start(&harness, (HOUR, 500), true);
+    let stale = FakeBroker::start(&harness, (SECOND, 100), true);
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    assert_eq!(register(&harness, &server, master.address, 0, 0).await.code, 0);
 
     master.hangs.store(true, Ordering::Relaxed);
-    let answer = register(&world, &server, copy.address, 0, 0).await;
-    let (remark, told) = (answer.remark.unwrap_or_default(), answer.ext.get("masterAddr"));
+    let response = register(&harness, &server, stale.address, 0, 0).await;
+    let (remark, master_address) = (response.remark.unwrap_or_default(), response.ext.get("masterAddr"));
     // Named a master, it would stay out after a minute; but perhaps that one never comes back.
-    assert!(answer.code == 2 && told.is_none() && remark.ends_with("try again"), "{remark}");
+    assert!(response.code == 2 && master_address.is_none() && remark.ends_with("try again"), "{remark}");
     let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
-    let members = world.ask(&server, members).await;
+    let members = harness.call_formatted(&server, members).await;
     assert!(members.contains(&format!("\"0\":\"{}\"", master.address)), "{members}");
 
     master.hangs.store(false, Ordering::Relaxed);
-    let answer = register(&world, &server, copy.address, 0, 0).await;
-    assert_eq!(answer.ext.get("masterAddr").map(str::to_owned), Some(master.address.to_string()));
+    let response = register(&harness, &server, stale.address, 0, 0).await;
+    assert_eq!(response.ext.get("masterAddr").map(str::to_owned), Some(master.address.to_string()));
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_master_that_moved_or_took_over_is_served_at_once() {
-    let world = World::new();
-    let old = Broker::start(&world, (HOUR, 500), true);
-    let new = Broker::start(&world, (SECOND, 100), true);
-    let nobody = {
+async fn moved_or_promoted_master_is_accepted_at_once() {
+    let harness = Harness::new();
+    let old = FakeBroker::start(&harness, (HOUR, 500), true);
+    let new = FakeBroker::start(&harness, (SECOND, 100), true);
+    let closed_address = {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.local_addr().unwrap()
     };
-    let steps_down = Broker::start(&world, (HOUR, 500), false);
-    for (what, before, how) in [
-        ("its old place is gone, and its connection is not", nobody, (0, 0)),
-        ("the old master is a slave now", steps_down.address, (0, 0)),
+    let demoted = FakeBroker::start(&harness, (HOUR, 500), false);
+    for (case, previous_master, id_and_state_version) in [
+        ("its old place is gone, and its connection is not", closed_address, (0, 0)),
+        ("the old master is a slave now", demoted.address, (0, 0)),
         ("it was a slave, and was elected", old.address, (1, 0)),
         ("its epoch is newer", old.address, (0, 1)),
     ] {
-        let (is_new, answer) = served(before, new.address, &world, how).await;
-        assert!(is_new && answer.code == 0, "{what}: {:?}", answer.remark);
+        let (is_new, response) = register_both(previous_master, new.address, &harness, id_and_state_version).await;
+        assert!(is_new && response.code == 0, "{case}: {:?}", response.remark);
     }
 }

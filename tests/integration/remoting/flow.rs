@@ -16,17 +16,17 @@ async fn requests_in_flight_pause_reading() {
     let server = Server::start(Limits { inflight_per_connection: 10, ..Limits::default() });
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, b"held")).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
+    peer.send_bytes(&encode_frames(&commands)).await;
     for round in 0..10 {
-        until("ten are held", || server.script.held() == 10).await;
-        server.serves_others().await;
-        assert_eq!(server.script.held(), 10);
-        server.script.release(10);
+        until("ten are held", || server.service.held() == 10).await;
+        server.assert_serves_new_client().await;
+        assert_eq!(server.service.held(), 10);
+        server.service.release(10);
         for n in 0..10 {
             peer.expect_echo(round * 10 + n, b"held").await;
         }
     }
-    assert_eq!(server.script.held(), 0);
+    assert_eq!(server.service.held(), 0);
 }
 
 #[tokio::test]
@@ -34,10 +34,10 @@ async fn oneways_in_flight_pause_reading_too() {
     let server = Server::start(Limits { inflight_per_connection: 10, ..Limits::default() });
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..30).map(|n| oneway(HOLD, n)).chain([request(ECHO, 30, b"last")]).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
-    for handed_out in [10, 20, 30] {
-        until("ten more", || server.script.oneways.load(Ordering::SeqCst) == handed_out).await;
-        server.script.release(10);
+    peer.send_bytes(&encode_frames(&commands)).await;
+    for dispatched in [10, 20, 30] {
+        until("ten more", || server.service.oneways.load(Ordering::SeqCst) == dispatched).await;
+        server.service.release(10);
     }
     peer.expect_echo(30, b"last").await;
 }
@@ -47,54 +47,54 @@ async fn bytes_in_flight_pause_all_readers_and_wake_them() {
     let server = Server::start(Limits { request_bytes: 2000, ..Limits::default() });
     let mut first = server.peer().await;
     let mut second = server.peer().await;
-    first.send_bytes(&bytes_of(&[request(HOLD, 1, &[1; 1500]), request(HOLD, 2, &[2; 1500])])).await;
-    until("two are held", || server.script.held() == 2).await;
+    first.send_bytes(&encode_frames(&[request(HOLD, 1, &[1; 1500]), request(HOLD, 2, &[2; 1500])])).await;
+    until("two are held", || server.service.held() == 2).await;
     let read = server.count(|c| &c.bytes_in);
     second.send(&request(HOLD, 3, &[3; 1500])).await;
     until("the third is read", || server.count(|c| &c.bytes_in) > read).await;
-    assert_eq!(server.script.held(), 2);
-    server.script.release(2);
+    assert_eq!(server.service.held(), 2);
+    server.service.release(2);
     first.expect_echo(1, &[1; 1500]).await;
     first.expect_echo(2, &[2; 1500]).await;
-    until("the third is held", || server.script.held() == 1).await;
-    server.script.release(1);
+    until("the third is held", || server.service.held() == 1).await;
+    server.service.release(1);
     second.expect_echo(3, &[3; 1500]).await;
     assert_eq!(server.transport.request_bytes(), 0);
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_read_is_not_read_from() {
+async fn reading_pauses_for_a_peer_that_does_not_read() {
     const BLOB_BYTES: usize = 256 << 10;
     let limits = Limits { outbox_pause_bytes: 1 << 20, idle: Duration::from_millis(500), ..Limits::default() };
     let server = Server::start(limits);
     let mut peer = server.peer().await;
     // 1000 answers would be 250 MiB; small requests, so that the client is not stopped by its own send buffer.
     let commands: Vec<_> = (0..1000).map(|n| blob(n, BLOB_BYTES)).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
-    let mut most = 0;
+    peer.send_bytes(&encode_frames(&commands)).await;
+    let mut peak = 0;
     until("it is closed", || {
-        most = most.max(server.transport.outbound_bytes());
+        peak = peak.max(server.transport.outbound_bytes());
         server.counters().closed(CloseReason::SlowPeer) == 1
     })
     .await;
     // The pause, and the answers that are handed out between two looks at it.
-    assert!((1 << 20..100 * BLOB_BYTES).contains(&most), "{most} bytes were waiting");
+    assert!((1 << 20..100 * BLOB_BYTES).contains(&peak), "{peak} bytes were waiting");
     assert!(server.count(|c| &c.frames_in) < 1000, "reading stopped");
     assert_eq!(server.transport.outbound_bytes(), 0);
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
 }
 
 #[tokio::test]
-async fn answers_beyond_the_outbox_close_the_peer_at_once() {
+async fn outbox_overflow_closes_the_connection() {
     let server = Server::start(Limits { outbox_bytes: 1 << 20, ..Limits::default() });
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, &[n as u8; 100_000])).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
-    until("all are held", || server.script.held() == 100).await;
-    server.script.release(100);
+    peer.send_bytes(&encode_frames(&commands)).await;
+    until("all are held", || server.service.held() == 100).await;
+    server.service.release(100);
     until("it is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
     assert_eq!((server.transport.outbound_bytes(), server.transport.request_bytes()), (0, 0));
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
 }
 
 #[tokio::test]
@@ -102,19 +102,19 @@ async fn a_peer_that_reads_late_gets_everything() {
     let server = Server::start(Limits { outbox_pause_bytes: 100_000, ..Limits::default() });
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..200).map(|n| blob(n, 100_000)).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
+    peer.send_bytes(&encode_frames(&commands)).await;
     until("answers wait", || server.transport.outbound_bytes() > 100_000).await;
     for n in 0..200 {
-        let answer = peer.receive().await.expect("an answer");
-        assert_eq!((answer.opaque, answer.body.len()), (n, 100_000));
+        let response = peer.receive().await.expect("an answer");
+        assert_eq!((response.opaque, response.body.len()), (n, 100_000));
     }
 }
 
 /// Consumers that ask for far more than may wait for them, and read steadily.
 #[tokio::test]
-async fn who_reads_steadily_gets_all_it_asked_for() {
+async fn steady_reader_receives_all_responses() {
     const PEERS: usize = 8;
-    const ANSWERS: i32 = 60;
+    const RESPONSES: i32 = 60;
     const BYTES: usize = 400_000;
     let limits =
         Limits { outbox_pause_bytes: 1 << 20, outbox_bytes: 4 << 20, outbound_bytes: 4 << 20, ..Limits::default() };
@@ -122,26 +122,26 @@ async fn who_reads_steadily_gets_all_it_asked_for() {
     let mut peers = Vec::new();
     for _ in 0..PEERS {
         let mut peer = server.peer().await;
-        let commands: Vec<_> = (0..ANSWERS).map(|n| long(READ, n, BYTES)).collect();
-        peer.send_bytes(&bytes_of(&commands)).await;
+        let commands: Vec<_> = (0..RESPONSES).map(|n| sized_request(READ, n, BYTES)).collect();
+        peer.send_bytes(&encode_frames(&commands)).await;
         peers.push(peer);
     }
-    let mut most = 0;
-    for _ in 0..ANSWERS {
+    let mut peak = 0;
+    for _ in 0..RESPONSES {
         for peer in &mut peers {
-            let answer = peer.receive().await.expect("nobody is cut off");
-            assert_eq!((answer.code, answer.body.len()), (0, BYTES));
-            most = most.max(server.transport.outbound_bytes());
+            let response = peer.receive().await.expect("nobody is cut off");
+            assert_eq!((response.code, response.body.len()), (0, BYTES));
+            peak = peak.max(server.transport.outbound_bytes());
         }
     }
     // The limit, and an answer for each that may have been read at the same time.
-    assert!(most <= (4 << 20) + PEERS * BYTES, "{most} bytes were waiting");
+    assert!(peak <= (4 << 20) + PEERS * BYTES, "{peak} bytes were waiting");
     assert_eq!((server.transport.outbound_bytes(), server.transport.request_bytes()), (0, 0));
 }
 
 /// Nobody knew how long its messages are when the first reads for it began; then something small is answered beside them.
 #[tokio::test]
-async fn who_got_more_than_was_expected_is_not_slow() {
+async fn unexpectedly_large_responses_do_not_mark_a_peer_slow() {
     const READS: i32 = 16;
     const BYTES: usize = 2 << 20;
     let limits = Limits { outbox_bytes: 1 << 20, ..Limits::default() };
@@ -149,14 +149,14 @@ async fn who_got_more_than_was_expected_is_not_slow() {
     let mut peer = server.peer().await;
     let body = vec![7; BYTES];
     let reads: Vec<_> = (0..READS).map(|n| request(READ_HELD, n, &body)).collect();
-    peer.send_bytes(&bytes_of(&reads)).await;
-    until("all reads have begun", || server.script.held() == 16).await;
+    peer.send_bytes(&encode_frames(&reads)).await;
+    until("all reads have begun", || server.service.held() == 16).await;
     peer.send(&request(HOLD, READS, b"small")).await;
-    until("the small one is held", || server.script.held() == 17).await;
-    server.script.release(16);
+    until("the small one is held", || server.service.held() == 17).await;
+    server.service.release(16);
     assert!(server.transport.outbound_bytes() > 16 << 20, "the peer has taken none of them");
-    server.script.release(1);
-    server.script.only_connection().push(oneway(ECHO, 0)).unwrap();
+    server.service.release(1);
+    server.service.only_connection().push(oneway(ECHO, 0)).unwrap();
     for n in 0..READS {
         peer.expect_echo(n, &body).await;
     }
@@ -167,20 +167,20 @@ async fn who_got_more_than_was_expected_is_not_slow() {
 
 /// One that reads nothing keeps its room until it is closed, and the others theirs.
 #[tokio::test]
-async fn who_stands_still_is_closed_and_others_read_on() {
+async fn stalled_reader_is_closed_while_others_continue() {
     let limits = Limits { outbound_bytes: 2 << 20, idle: Duration::from_millis(500), ..Limits::default() };
     let server = Server::start(limits);
-    let commands: Vec<_> = (0..100).map(|n| long(READ, n, 400_000)).collect();
-    let mut stands = server.peer().await;
-    stands.send_bytes(&bytes_of(&commands)).await;
+    let commands: Vec<_> = (0..100).map(|n| sized_request(READ, n, 400_000)).collect();
+    let mut stalled_peer = server.peer().await;
+    stalled_peer.send_bytes(&encode_frames(&commands)).await;
     until("answers wait", || server.transport.outbound_bytes() > 0).await;
-    let mut reads = server.peer().await;
-    reads.send_bytes(&bytes_of(&commands)).await;
+    let mut reading_peer = server.peer().await;
+    reading_peer.send_bytes(&encode_frames(&commands)).await;
     for n in 0..100 {
-        assert_eq!(reads.receive().await.map(|answer| answer.body.len()), Some(400_000), "{n}");
+        assert_eq!(reading_peer.receive().await.map(|answer| answer.body.len()), Some(400_000), "{n}");
     }
     until("it is closed", || server.counters().closed(CloseReason::SlowPeer) == 1).await;
-    drop(reads);
+    drop(reading_peer);
     until("nothing is left", || server.transport.request_bytes() == 0).await;
     assert_eq!(server.transport.outbound_bytes(), 0);
 }
@@ -199,7 +199,7 @@ async fn connections_beyond_the_limit_are_closed_at_once() {
     assert_eq!((server.count(|c| &c.refused), server.transport.open_connections()), (1, 3));
     drop(peers.pop());
     until("there is room", || server.transport.open_connections() == 2).await;
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
 }
 
 #[tokio::test]
@@ -210,7 +210,7 @@ async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     let server = Server::start_with(Limits::default(), Some(&admission));
     let mut peer = server.peer().await;
     let sends: Vec<_> = (0..3).map(|n| request(SEND, n, b"message")).collect();
-    peer.send_bytes(&bytes_of(&sends)).await;
+    peer.send_bytes(&encode_frames(&sends)).await;
     let refused = peer.receive().await.unwrap();
     assert_eq!((refused.opaque, refused.code), (2, 2));
     assert_eq!(
@@ -222,48 +222,48 @@ async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     peer.send(&request(ECHO, 4, b"heartbeat")).await;
     peer.expect_echo(4, b"heartbeat").await;
     assert_eq!(admission.in_flight(Lane::Send).0, 2);
-    server.script.release(2);
+    server.service.release(2);
     peer.expect_echo(0, b"message").await;
     peer.expect_echo(1, b"message").await;
     assert_eq!((admission.in_flight(Lane::Send), admission.refused(Lane::Send)), ((0, 0), 1));
     peer.send(&request(SEND, 5, b"again")).await;
-    until("it is admitted", || server.script.held() == 1).await;
+    until("it is admitted", || server.service.held() == 1).await;
     drop(peer);
     until("it is closed", || server.count(|c| &c.active) == 0).await;
-    server.script.release(1);
+    server.service.release(1);
     assert_eq!(admission.in_flight(Lane::Send), (0, 0));
 }
 
 /// Brokers whose disks hang answer no send. However many they are, one more has room.
 #[tokio::test]
-async fn brokers_that_hang_leave_room_for_others() {
+async fn hung_brokers_leave_capacity_for_others() {
     const HUNG: usize = 5;
     let limits = Limits { request_bytes: 24 << 20, ..Limits::default() };
     let server = Server::start(limits);
-    server.transport.share_out((HUNG + 1) * Lane::ALL.len());
+    server.transport.set_lane_count((HUNG + 1) * Lane::ALL.len());
     let clock = Arc::new(SystemClock::new());
     let open = || {
         let clock = Arc::clone(&clock) as Arc<dyn Clock>;
         let admission = Admission::new(Port::Broker, AdmissionLimits::default(), clock);
-        let service = Arc::clone(&server.script) as Arc<dyn Service>;
+        let service = Arc::clone(&server.service) as Arc<dyn Service>;
         server.dispatch.open(&owner(), "127.0.0.1:0".parse().unwrap(), Some(&admission), service).unwrap()
     };
     let ports: Vec<_> = (0..=HUNG).map(|_| open()).collect();
     let sends: Vec<_> = (0..100).map(|n| request(SEND, n, &[0; 100_000])).collect();
-    let mut hogs = Vec::new();
+    let mut hung_peers = Vec::new();
     for port in &ports[..HUNG] {
         let mut peer = Peer::connect(port.address()).await;
-        peer.send_bytes(&bytes_of(&sends)).await;
+        peer.send_bytes(&encode_frames(&sends)).await;
         // Those that are let in are never answered.
-        let answer = peer.receive().await.unwrap();
-        assert_eq!(answer.code, 2, "{:?}", answer.remark);
-        hogs.push(peer);
+        let response = peer.receive().await.unwrap();
+        assert_eq!(response.code, 2, "{:?}", response.remark);
+        hung_peers.push(peer);
     }
-    server.serves_others().await;
-    let held = server.script.held();
+    server.assert_serves_new_client().await;
+    let held = server.service.held();
     let mut healthy = Peer::connect(ports[HUNG].address()).await;
     for n in 0..3 {
         healthy.send(&request(SEND, n, &[0; 100_000])).await;
     }
-    until("its sends are let in", || server.script.held() == held + 3).await;
+    until("its sends are let in", || server.service.held() == held + 3).await;
 }

@@ -9,7 +9,7 @@ use mqcontainer::remoting::Limits;
 use crate::remoting::harness::*;
 
 #[tokio::test]
-async fn an_answer_repeats_opaque_and_codec_and_says_who_we_are() {
+async fn response_echoes_opaque_and_codec_and_sets_version_and_language() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     for (opaque, codec) in [(5, Serialization::Json), (-6, Serialization::Binary)] {
@@ -17,21 +17,21 @@ async fn an_answer_repeats_opaque_and_codec_and_says_who_we_are() {
         command.serialization = codec;
         command.ext.set("topic", "T");
         peer.send(&command).await;
-        let answer = peer.expect_echo(opaque, b"hello").await;
-        assert_eq!(answer.serialization, codec);
-        assert_eq!(answer.ext, command.ext);
-        assert_eq!((answer.version, answer.language), (version::OURS, language::RUST));
+        let response = peer.expect_echo(opaque, b"hello").await;
+        assert_eq!(response.serialization, codec);
+        assert_eq!(response.ext, command.ext);
+        assert_eq!((response.version, response.language), (version::CURRENT, language::RUST));
     }
 }
 
 #[tokio::test]
-async fn pipelined_requests_are_answered_in_few_writes() {
+async fn pipelined_responses_use_few_writes() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..200)
         .map(|n| if n % 2 == 0 { request(ECHO, n, b"pipelined") } else { binary(request(ECHO, n, b"pipelined")) })
         .collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
+    peer.send_bytes(&encode_frames(&commands)).await;
     for n in 0..200 {
         peer.expect_echo(n, b"pipelined").await;
     }
@@ -43,15 +43,15 @@ async fn pipelined_requests_are_answered_in_few_writes() {
 }
 
 #[tokio::test]
-async fn answers_that_come_together_leave_together() {
+async fn simultaneous_responses_share_one_write() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     let commands: Vec<_> = (0..100).map(|n| request(HOLD, n, b"held")).collect();
-    peer.send_bytes(&bytes_of(&commands)).await;
-    until("all are held", || server.script.held() == 100).await;
+    peer.send_bytes(&encode_frames(&commands)).await;
+    until("all are held", || server.service.held() == 100).await;
     let before = server.count(|c| &c.writes);
     // The test runs on the connection's thread, so the connection cannot write in between.
-    server.script.release(100);
+    server.service.release(100);
     for n in 0..100 {
         peer.expect_echo(n, b"held").await;
     }
@@ -59,16 +59,16 @@ async fn answers_that_come_together_leave_together() {
 }
 
 #[tokio::test]
-async fn any_cut_of_the_bytes_gives_the_same_answers() {
+async fn frames_decode_at_any_split_point() {
     let server = Server::start(Limits::default());
     let commands = [request(ECHO, 1, b"first"), binary(request(ECHO, 2, b"second")), request(ECHO, 3, b"")];
-    let bytes = bytes_of(&commands);
-    for cut in 1..bytes.len() {
+    let bytes = encode_frames(&commands);
+    for split_at in 1..bytes.len() {
         let mut peer = server.peer().await;
-        peer.send_bytes(&bytes[..cut]).await;
-        let complete_before = server.count(|c| &c.reads);
-        until("the first part is read", || server.count(|c| &c.reads) >= complete_before.min(1)).await;
-        peer.send_bytes(&bytes[cut..]).await;
+        peer.send_bytes(&bytes[..split_at]).await;
+        let reads_before = server.count(|c| &c.reads);
+        until("the first part is read", || server.count(|c| &c.reads) >= reads_before.min(1)).await;
+        peer.send_bytes(&bytes[split_at..]).await;
         peer.expect_echo(1, b"first").await;
         peer.expect_echo(2, b"second").await;
         peer.expect_echo(3, b"").await;
@@ -77,10 +77,10 @@ async fn any_cut_of_the_bytes_gives_the_same_answers() {
 }
 
 #[tokio::test]
-async fn single_bytes_make_frames() {
+async fn frame_sent_byte_by_byte_is_decoded() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    for (sent, byte) in bytes_of(&[request(ECHO, 9, b"drip")]).iter().enumerate() {
+    for (sent, byte) in encode_frames(&[request(ECHO, 9, b"drip")]).iter().enumerate() {
         peer.send_bytes(&[*byte]).await;
         until("the byte is read", || server.count(|c| &c.bytes_in) == sent as u64 + 1).await;
     }
@@ -88,12 +88,12 @@ async fn single_bytes_make_frames() {
 }
 
 #[tokio::test]
-async fn big_frames_pass_and_their_memory_comes_back() {
+async fn large_frames_are_served_and_their_memory_is_released() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     for (opaque, length) in [(1, 60_000), (2, 65_536), (3, 70_000), (4, 4 << 20), (5, 15 << 20), (6, 10)] {
         let body: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-        let bytes = bytes_of(&[request(ECHO, opaque, &body), request(ECHO, opaque + 100, b"small")]);
+        let bytes = encode_frames(&[request(ECHO, opaque, &body), request(ECHO, opaque + 100, b"small")]);
         let (mut reader, mut writer) = peer.stream.split();
         let sending = tokio::io::AsyncWriteExt::write_all(&mut writer, &bytes);
         let mut received = bytes::BytesMut::new();
@@ -101,13 +101,13 @@ async fn big_frames_pass_and_their_memory_comes_back() {
             let mut bodies = Vec::new();
             while bodies.len() < 2 {
                 tokio::io::AsyncReadExt::read_buf(&mut reader, &mut received).await.unwrap();
-                while let Some(answer) = mqcontainer::protocol::frame::decode(&mut received).unwrap() {
-                    bodies.push(answer.body.to_bytes());
+                while let Some(response) = mqcontainer::protocol::frame::decode(&mut received).unwrap() {
+                    bodies.push(response.body.to_bytes());
                 }
             }
             bodies
         };
-        let (sent, bodies) = in_time(async { tokio::join!(sending, receiving) }).await;
+        let (sent, bodies) = with_deadline(async { tokio::join!(sending, receiving) }).await;
         sent.unwrap();
         assert!(bodies[0] == body && bodies[1] == b"small"[..]);
     }
@@ -120,20 +120,20 @@ async fn big_frames_pass_and_their_memory_comes_back() {
 }
 
 #[tokio::test]
-async fn oneway_requests_get_no_answer() {
+async fn oneway_requests_get_no_response() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[oneway(ECHO, 1), oneway(DROP, 2), oneway(12345, 3), request(ECHO, 4, b"end")])).await;
+    peer.send_bytes(&encode_frames(&[oneway(ECHO, 1), oneway(DROP, 2), oneway(12345, 3), request(ECHO, 4, b"end")])).await;
     peer.expect_echo(4, b"end").await;
-    assert_eq!(server.script.oneways.load(Ordering::SeqCst), 3);
+    assert_eq!(server.service.oneways.load(Ordering::SeqCst), 3);
     assert_eq!(server.count(|c| &c.frames_out), 1);
 }
 
 #[tokio::test]
-async fn unknown_codes_and_dropped_slots_are_answered() {
+async fn unknown_codes_and_dropped_reply_slots_get_error_responses() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[request(4711, 1, b""), request(DROP, 2, b"")])).await;
+    peer.send_bytes(&encode_frames(&[request(4711, 1, b""), request(DROP, 2, b"")])).await;
     let unknown = peer.receive().await.unwrap();
     assert_eq!((unknown.opaque, unknown.code), (1, 3));
     assert_eq!(unknown.remark.as_deref(), Some(" request type 4711 not supported"));
@@ -143,34 +143,34 @@ async fn unknown_codes_and_dropped_slots_are_answered() {
 }
 
 #[tokio::test]
-async fn an_answer_that_no_frame_can_carry_becomes_an_error() {
+async fn oversized_response_becomes_an_error() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[blob(1, 17 << 20), request(ECHO, 2, b"still here")])).await;
-    let answer = peer.receive().await.unwrap();
-    assert_eq!((answer.opaque, answer.code), (1, 1));
-    assert!(answer.remark.unwrap().contains("longer than a frame"));
+    peer.send_bytes(&encode_frames(&[blob(1, 17 << 20), request(ECHO, 2, b"still here")])).await;
+    let response = peer.receive().await.unwrap();
+    assert_eq!((response.opaque, response.code), (1, 1));
+    assert!(response.remark.unwrap().contains("longer than a frame"));
     peer.expect_echo(2, b"still here").await;
 }
 
 /// Who gives an answer may write it; what the socket does not take then, or what he leaves, is written by the connection's task.
 #[tokio::test]
-async fn an_answer_arrives_once_and_in_order_whoever_writes_it() {
+async fn responses_arrive_once_and_in_order_from_any_writer() {
     const BODIES: [(u8, usize); 4] = [(1, 100), (2, 12 << 20), (3, 100), (4, 100)];
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     for (number, bytes) in BODIES {
         peer.send(&request(HOLD, i32::from(number), &vec![number; bytes])).await;
     }
-    until("all are held", || server.script.held() == BODIES.len()).await;
+    until("all are held", || server.service.held() == BODIES.len()).await;
     let writes = || server.count(|counters| &counters.writes);
-    server.script.release_later().send();
+    server.service.release_unsent().send();
     assert_eq!(writes(), 1, "it is out");
     // More than a socket takes at once.
-    server.script.release_later().send();
-    server.script.release_later().send();
+    server.service.release_unsent().send();
+    server.service.release_unsent().send();
     let before = writes();
-    drop(server.script.release_later());
+    drop(server.service.release_unsent());
     assert_eq!(writes(), before, "a task writes it");
     for (number, bytes) in BODIES {
         peer.expect_echo(i32::from(number), &vec![number; bytes]).await;

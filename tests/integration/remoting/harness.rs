@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::dispatch::{Admission, Dispatch, Opened, not_supported};
+use mqcontainer::dispatch::{Admission, Dispatch, OpenPort, not_supported};
 use mqcontainer::env::Tasks;
 use mqcontainer::protocol::command::{Body, Command, FLAG_ONEWAY, Serialization};
 use mqcontainer::protocol::frame;
-use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Service, Transport, Unsent};
+use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Service, Transport, UnsentResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -36,14 +36,14 @@ pub const READ: i32 = 9006;
 pub const READ_HELD: i32 = 9007;
 
 #[derive(Default)]
-pub struct Script {
+pub struct ScriptedService {
     pub held: Arc<Mutex<Vec<Request>>>,
     pub connections: Mutex<Vec<Connection>>,
     pub oneways: AtomicUsize,
     pub closed: AtomicUsize,
 }
 
-impl Service for Script {
+impl Service for ScriptedService {
     fn request(&self, request: Request) {
         let Request { command, reply, connection } = request;
         if command.is_oneway() {
@@ -56,15 +56,15 @@ impl Service for Script {
             }
         }
         match command.code {
-            ECHO => reply.answer(Command { ext: command.ext, body: command.body, ..Command::default() }),
+            ECHO => reply.respond(Command { ext: command.ext, body: command.body, ..Command::default() }),
             HOLD | SEND => self.held.lock().unwrap().push(Request { command, reply, connection }),
             DROP => drop(reply),
             BLOB => {
                 let length = command.ext.get("bytes").unwrap().parse().unwrap();
-                reply.answer(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
+                reply.respond(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
             }
             PANIC => panic!("asked to panic"),
-            READ => drop(tokio::spawn(read(command, reply))),
+            READ => drop(tokio::spawn(respond_when_readable(command, reply))),
             READ_HELD => {
                 let (held, mut request) = (Arc::clone(&self.held), Request { command, reply, connection });
                 drop(tokio::spawn(async move {
@@ -73,7 +73,7 @@ impl Service for Script {
                     }
                 }));
             }
-            other => reply.answer(not_supported(other)),
+            other => reply.respond(not_supported(other)),
         }
     }
 
@@ -83,14 +83,14 @@ impl Service for Script {
     }
 }
 
-async fn read(command: Command, mut reply: ReplySlot) {
+async fn respond_when_readable(command: Command, mut reply: ReplySlot) {
     if reply.may_read().await {
         let length = command.ext.get("bytes").unwrap().parse().unwrap();
-        reply.answer(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
+        reply.respond(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
     }
 }
 
-impl Script {
+impl ScriptedService {
     pub fn held(&self) -> usize {
         self.held.lock().unwrap().len()
     }
@@ -102,14 +102,14 @@ impl Script {
             held.drain(..count).collect()
         };
         for Request { command, reply, .. } in released {
-            reply.answer(Command { ext: command.ext, body: command.body, ..Command::default() });
+            reply.respond(Command { ext: command.ext, body: command.body, ..Command::default() });
         }
     }
 
     /// Answers the oldest that is held; the answer goes out with what is returned.
-    pub fn release_later(&self) -> Unsent {
+    pub fn release_unsent(&self) -> UnsentResponse {
         let Request { command, reply, .. } = self.held.lock().unwrap().remove(0);
-        reply.answer_later(Command { ext: command.ext, body: command.body, ..Command::default() }).unwrap()
+        reply.respond_deferred(Command { ext: command.ext, body: command.body, ..Command::default() }).unwrap()
     }
 
     pub fn only_connection(&self) -> Connection {
@@ -120,10 +120,10 @@ impl Script {
 }
 
 pub struct Server {
-    pub script: Arc<Script>,
+    pub service: Arc<ScriptedService>,
     pub transport: Arc<Transport>,
     pub dispatch: Dispatch,
-    pub opened: Opened,
+    pub port: OpenPort,
     pub tasks: Tasks,
 }
 
@@ -136,22 +136,22 @@ impl Server {
         let transport = Transport::new(limits);
         let tasks = Tasks::new();
         let dispatch = Dispatch::new(&transport, &tasks);
-        let script = Arc::new(Script::default());
-        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
-        let opened = dispatch.open(&owner(), any, admission, Arc::clone(&script) as Arc<dyn Service>).unwrap();
-        Server { script, transport, dispatch, opened, tasks }
+        let service = Arc::new(ScriptedService::default());
+        let any_port: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        let port = dispatch.open(&owner(), any_port, admission, Arc::clone(&service) as Arc<dyn Service>).unwrap();
+        Server { service, transport, dispatch, port, tasks }
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.opened.address()
+        self.port.address()
     }
 
     pub fn counters(&self) -> &Counters {
-        self.opened.counters()
+        self.port.counters()
     }
 
-    pub fn count(&self, of: impl Fn(&Counters) -> &std::sync::atomic::AtomicU64) -> u64 {
-        of(self.opened.counters()).load(Ordering::SeqCst)
+    pub fn count(&self, counter: impl Fn(&Counters) -> &std::sync::atomic::AtomicU64) -> u64 {
+        counter(self.port.counters()).load(Ordering::SeqCst)
     }
 
     pub async fn peer(&self) -> Peer {
@@ -159,7 +159,7 @@ impl Server {
     }
 
     /// A client on a new connection gets its answer.
-    pub async fn serves_others(&self) {
+    pub async fn assert_serves_new_client(&self) {
         let mut peer = self.peer().await;
         peer.send(&request(ECHO, 77, b"well")).await;
         peer.expect_echo(77, b"well").await;
@@ -183,17 +183,17 @@ pub fn binary(command: Command) -> Command {
 }
 
 pub fn blob(opaque: i32, bytes: usize) -> Command {
-    long(BLOB, opaque, bytes)
+    sized_request(BLOB, opaque, bytes)
 }
 
 /// Asks for an answer of so many bytes.
-pub fn long(code: i32, opaque: i32, bytes: usize) -> Command {
+pub fn sized_request(code: i32, opaque: i32, bytes: usize) -> Command {
     let mut command = request(code, opaque, b"");
     command.ext.set("bytes", bytes);
     command
 }
 
-pub fn bytes_of(commands: &[Command]) -> Bytes {
+pub fn encode_frames(commands: &[Command]) -> Bytes {
     let mut out = BytesMut::new();
     for command in commands {
         frame::encode(command, &mut out);
@@ -208,7 +208,7 @@ pub struct Peer {
 
 impl Peer {
     pub async fn connect(address: SocketAddr) -> Peer {
-        let stream = in_time(TcpStream::connect(address)).await.unwrap();
+        let stream = with_deadline(TcpStream::connect(address)).await.unwrap();
         stream.set_nodelay(true).unwrap();
         Peer { stream, buffer: BytesMut::new() }
     }
@@ -218,12 +218,12 @@ impl Peer {
     }
 
     pub async fn send_bytes(&mut self, bytes: &[u8]) {
-        in_time(self.stream.write_all(bytes)).await.unwrap();
+        with_deadline(self.stream.write_all(bytes)).await.unwrap();
     }
 
     /// Like `send_bytes`, for peers whose connection may be closed meanwhile.
     pub async fn try_send_bytes(&mut self, bytes: &[u8]) {
-        let _ = in_time(self.stream.write_all(bytes)).await;
+        let _ = with_deadline(self.stream.write_all(bytes)).await;
     }
 
     /// The next frame; `None` when the server closed the connection.
@@ -232,7 +232,7 @@ impl Peer {
             if let Some(command) = frame::decode(&mut self.buffer).unwrap() {
                 return Some(command);
             }
-            match in_time(self.stream.read_buf(&mut self.buffer)).await {
+            match with_deadline(self.stream.read_buf(&mut self.buffer)).await {
                 Ok(0) | Err(_) => return None,
                 Ok(_) => {}
             }
@@ -240,10 +240,10 @@ impl Peer {
     }
 
     pub async fn expect_echo(&mut self, opaque: i32, body: &[u8]) -> Command {
-        let answer = self.receive().await.expect("an answer");
-        assert_eq!((answer.opaque, answer.code, answer.is_response()), (opaque, 0, true));
-        assert_eq!(answer.body, Body::from(body.to_vec()));
-        answer
+        let response = self.receive().await.expect("an answer");
+        assert_eq!((response.opaque, response.code, response.is_response()), (opaque, 0, true));
+        assert_eq!(response.body, Body::from(body.to_vec()));
+        response
     }
 
     pub async fn expect_closed(&mut self) {
@@ -253,15 +253,15 @@ impl Peer {
     }
 }
 
-pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
+pub async fn with_deadline<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.expect("nothing happened in time")
 }
 
 /// Waits until `condition` holds.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < deadline, "still not: {what}");
+        assert!(Instant::now() < deadline, "still not: {description}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

@@ -18,11 +18,11 @@ fn with_header(word: u32, header: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_frame_close_their_connection_only() {
+async fn malformed_frame_closes_only_its_connection() {
     let server = Server::start(Limits::default());
     let mut healthy = server.peer().await;
     let json = b"{\"code\":1,\"opaque\":";
-    let table: Vec<(&str, Vec<u8>)> = vec![
+    let cases: Vec<(&str, Vec<u8>)> = vec![
         ("TLS ClientHello", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec()),
         ("HTTP", b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n".to_vec()),
         ("HTTP/2", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec()),
@@ -42,12 +42,12 @@ async fn bytes_that_are_no_frame_close_their_connection_only() {
         ("PROXY v1 without addresses", b"PROXY TCP4 nobody\r\n".to_vec()),
         ("PROXY v2 of version 3", [b"\r\n\r\n\0\r\nQUIT\n\x31\x11".as_slice(), &[0; 40]].concat()),
     ];
-    for (number, (name, bytes)) in table.iter().enumerate() {
+    for (index, (name, bytes)) in cases.iter().enumerate() {
         let mut peer = server.peer().await;
         peer.try_send_bytes(bytes).await;
         assert_eq!(peer.receive().await, None, "{name}");
-        until(name, || server.counters().closed(CloseReason::BadFrame) == number as u64 + 1).await;
-        let opaque = number as i32;
+        until(name, || server.counters().closed(CloseReason::BadFrame) == index as u64 + 1).await;
+        let opaque = index as i32;
         healthy.send(&request(ECHO, opaque, b"well")).await;
         healthy.expect_echo(opaque, b"well").await;
     }
@@ -56,25 +56,25 @@ async fn bytes_that_are_no_frame_close_their_connection_only() {
 }
 
 #[tokio::test]
-async fn requests_before_the_nonsense_are_served_and_what_follows_is_not() {
+async fn only_requests_before_a_malformed_frame_are_served() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[request(HOLD, 1, b"")])).await;
-    until("it is held", || server.script.held() == 1).await;
+    peer.send_bytes(&encode_frames(&[request(HOLD, 1, b"")])).await;
+    until("it is held", || server.service.held() == 1).await;
     peer.try_send_bytes(
-        &[bytes_of(&[oneway(ECHO, 2)]).as_ref(), &with_length(0, &[]), &bytes_of(&[oneway(ECHO, 3)])].concat(),
+        &[encode_frames(&[oneway(ECHO, 2)]).as_ref(), &with_length(0, &[]), &encode_frames(&[oneway(ECHO, 3)])].concat(),
     )
     .await;
     peer.expect_closed().await;
-    assert_eq!(server.script.oneways.load(std::sync::atomic::Ordering::SeqCst), 1);
+    assert_eq!(server.service.oneways.load(std::sync::atomic::Ordering::SeqCst), 1);
     // The answer to the first one comes too late and goes nowhere.
-    server.script.release(1);
+    server.service.release(1);
     assert_eq!((server.transport.request_bytes(), server.transport.outbound_bytes()), (0, 0));
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
 }
 
 #[tokio::test]
-async fn an_announced_length_reserves_nothing() {
+async fn length_prefix_does_not_preallocate_memory() {
     let server = Server::start(Limits::default());
     let mut peers = Vec::new();
     for count in 1..=50 {
@@ -90,7 +90,7 @@ async fn an_announced_length_reserves_nothing() {
 }
 
 #[tokio::test]
-async fn half_frames_do_not_take_the_memory_of_others() {
+async fn partial_frames_do_not_starve_other_connections() {
     let limits = Limits {
         partial_bytes: 32 << 20,
         idle: Duration::from_secs(600),
@@ -98,42 +98,42 @@ async fn half_frames_do_not_take_the_memory_of_others() {
         ..Limits::default()
     };
     let server = Server::start(limits);
-    let mut lorises = Vec::new();
+    let mut slow_peers = Vec::new();
     for _ in 0..12 {
         let mut peer = server.peer().await;
         peer.try_send_bytes(&with_length(5 << 19, &[b"\0\0\0\x02{}".as_slice(), &[0; 100_000]].concat())).await;
-        lorises.push(peer);
+        slow_peers.push(peer);
     }
     until("memory is short", || server.transport.partial_bytes() > 24 << 20).await;
     assert!(
         server.transport.partial_bytes() <= (32 << 20) + 12 * (64 << 10),
         "the limit, and one read of each that waits"
     );
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
     // A big frame waits for the memory, gets it when slow ones are closed, and is served.
     let body = vec![7u8; 4 << 20];
     // On a machine that hardly runs it may count as slow itself; it tries again, the slow ones are gone for good.
-    let bytes = bytes_of(&[request(ECHO, 1, &body)]);
-    in_time(async {
+    let bytes = encode_frames(&[request(ECHO, 1, &body)]);
+    with_deadline(async {
         loop {
             let mut healthy = server.peer().await;
             healthy.try_send_bytes(&bytes).await;
-            if let Some(answer) = healthy.receive().await {
-                assert!(answer.body.to_bytes() == body);
+            if let Some(response) = healthy.receive().await {
+                assert!(response.body.to_bytes() == body);
                 break;
             }
         }
     })
     .await;
     assert!(server.counters().closed(CloseReason::SlowFrame) > 0);
-    drop(lorises);
+    drop(slow_peers);
     until("all is given back", || server.transport.partial_bytes() == 0).await;
 }
 
 #[tokio::test]
 async fn a_frame_that_never_completes_closes_after_the_idle_time() {
     let server = Server::start(Limits { idle: Duration::from_millis(200), ..Limits::default() });
-    let bytes = bytes_of(&[request(ECHO, 1, &[0; 100_000])]);
+    let bytes = encode_frames(&[request(ECHO, 1, &[0; 100_000])]);
     let mut peer = server.peer().await;
     // It drips, so the connection is never idle.
     for byte in &bytes {
@@ -148,10 +148,10 @@ async fn a_frame_that_never_completes_closes_after_the_idle_time() {
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_in_the_middle_is_closed() {
+async fn eof_inside_a_frame_closes_the_connection() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[request(ECHO, 1, b"never finished")])[..20]).await;
+    peer.send_bytes(&encode_frames(&[request(ECHO, 1, b"never finished")])[..20]).await;
     until("it is read", || server.transport.partial_bytes() > 0).await;
     peer.stream.shutdown().await.unwrap();
     peer.expect_closed().await;
@@ -163,17 +163,17 @@ async fn a_peer_that_stops_in_the_middle_is_closed() {
 async fn a_panic_of_the_service_closes_one_connection() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&bytes_of(&[request(HOLD, 1, b""), request(PANIC, 2, b"")])).await;
+    peer.send_bytes(&encode_frames(&[request(HOLD, 1, b""), request(PANIC, 2, b"")])).await;
     peer.expect_closed().await;
     until("it is counted", || server.counters().closed(CloseReason::Panicked) == 1).await;
-    server.script.release(1);
+    server.service.release(1);
     assert_eq!((server.count(|c| &c.active), server.transport.open_connections()), (0, 0));
     assert_eq!((server.transport.request_bytes(), server.transport.partial_bytes()), (0, 0));
-    server.serves_others().await;
+    server.assert_serves_new_client().await;
 }
 
 #[tokio::test]
-async fn a_proxy_header_names_the_peer() {
+async fn proxy_protocol_header_sets_the_remote_address() {
     let server = Server::start(Limits::default());
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\x0a\x01\x02\x03\x0a\x01\x02\x04\x13\x88\x2a\x9f";
     for (header, remote) in
@@ -185,7 +185,7 @@ async fn a_proxy_header_names_the_peer() {
         }
         peer.send(&request(ECHO, 1, b"")).await;
         peer.expect_echo(1, b"").await;
-        assert_eq!(server.script.only_connection().remote(), remote.parse().unwrap());
+        assert_eq!(server.service.only_connection().remote(), remote.parse().unwrap());
         drop(peer);
         until("it is closed", || server.count(|c| &c.active) == 0).await;
     }
@@ -197,10 +197,10 @@ async fn a_proxy_header_names_the_peer() {
 }
 
 #[tokio::test]
-async fn an_answer_to_nothing_is_dropped() {
+async fn unsolicited_response_is_dropped() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
     let stray = Command { flag: 1, ..request(0, 4711, b"") };
-    peer.send_bytes(&bytes_of(&[stray, request(ECHO, 1, b"fine")])).await;
+    peer.send_bytes(&encode_frames(&[stray, request(ECHO, 1, b"fine")])).await;
     peer.expect_echo(1, b"fine").await;
 }

@@ -18,12 +18,12 @@ const GROUP: &str = "billing";
 /// Messages in queue 0, over several files of the log.
 const MESSAGES: usize = 60;
 /// Where the group goes on.
-const POSITION: QueueOffset = QueueOffset(41);
+const CONSUMER_OFFSET: QueueOffset = QueueOffset(41);
 /// Queues of the topic and of the group's retry topic: no default of any release.
 const QUEUES: i32 = 3;
 
-fn body(number: usize) -> String {
-    format!("order {number} {}", "x".repeat(number * 37 % 700))
+fn body(index: usize) -> String {
+    format!("order {index} {}", "x".repeat(index * 37 % 700))
 }
 
 /// Makes the topic, the group, their messages and a position.
@@ -50,16 +50,16 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
     command.body = Bytes::from(serde_json::to_vec(&group)?).into();
     client.call(broker, command).await?;
 
-    for number in 0..MESSAGES {
-        let properties = format!("KEYS\u{1}key-{number}\u{2}TAGS\u{1}paid\u{2}shop\u{1}{number}\u{2}");
-        let command = send_command(TOPIC, Some(&properties), Bytes::from(body(number)));
+    for index in 0..MESSAGES {
+        let properties = format!("KEYS\u{1}key-{index}\u{2}TAGS\u{1}paid\u{2}shop\u{1}{index}\u{2}");
+        let command = send_command(TOPIC, Some(&properties), Bytes::from(body(index)));
         client.call(broker, command).await?;
     }
     // Level 2 is due after 1,000 days.
     client.call(broker, send_command(TOPIC, Some("DELAY\u{1}2\u{2}"), Bytes::from_static(b"much later"))).await?;
 
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
-    UpdateConsumerOffsetRequest { consumer_group: GROUP, topic: TOPIC, queue_id: QueueId(0), commit_offset: POSITION }
+    UpdateConsumerOffsetRequest { consumer_group: GROUP, topic: TOPIC, queue_id: QueueId(0), commit_offset: CONSUMER_OFFSET }
         .encode(&mut command.ext);
     client.call(broker, command).await?;
     Ok(())
@@ -68,15 +68,15 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
 /// Messages, topic, group and position are there.
 pub async fn check_all(client: &Peer, broker: &str) -> Outcome<()> {
     check_messages(client, broker).await?;
-    assert!(tables(client, broker).await?, "topic, group and position at {broker}");
+    assert!(has_metadata(client, broker).await?, "topic, group and position at {broker}");
     Ok(())
 }
 
 /// Each message at its place, byte for byte, and found by its key.
 pub async fn check_messages(client: &Peer, broker: &str) -> Outcome<()> {
     let bodies = client.pull_all(broker, TOPIC, MESSAGES).await?;
-    for (number, found) in bodies.iter().take(MESSAGES).enumerate() {
-        assert_eq!(*found, body(number), "message {number} at {broker}");
+    for (index, found) in bodies.iter().take(MESSAGES).enumerate() {
+        assert_eq!(*found, body(index), "message {index} at {broker}");
     }
     let mut command = Command { code: request::QUERY_MESSAGE, ..Command::default() };
     QueryMessageRequest {
@@ -100,11 +100,11 @@ pub async fn check_delayed(client: &Peer, broker: &str) -> Outcome<()> {
 }
 
 /// Waits until a copy has the tables.
-pub async fn has_tables(client: &Peer, broker: &str) {
-    until("a copy has topic, group and position", || async { tables(client, broker).await.unwrap_or(false) }).await;
+pub async fn wait_for_metadata(client: &Peer, broker: &str) {
+    until("a copy has topic, group and position", || async { has_metadata(client, broker).await.unwrap_or(false) }).await;
 }
 
-async fn tables(client: &Peer, broker: &str) -> Outcome<bool> {
+async fn has_metadata(client: &Peer, broker: &str) -> Outcome<bool> {
     let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
     TopicRequest { topic: TOPIC }.encode(&mut command.ext);
     let topic: TopicConfig = json::from_java(&client.call(broker, command).await?.body.to_bytes())?;
@@ -119,12 +119,12 @@ async fn tables(client: &Peer, broker: &str) -> Outcome<bool> {
         set_zero_if_not_found: Some(false),
     }
     .encode(&mut command.ext);
-    let position = OffsetResponse::decode(&client.call(broker, command).await?.ext)?.offset;
-    Ok((topic.write_queue_nums, group.retry_queue_nums, position) == (QUEUES, QUEUES, POSITION))
+    let consumer_offset = OffsetResponse::decode(&client.call(broker, command).await?.ext)?.offset;
+    Ok((topic.write_queue_nums, group.retry_queue_nums, consumer_offset) == (QUEUES, QUEUES, CONSUMER_OFFSET))
 }
 
 /// A new message gets the next number.
-pub async fn goes_on(client: &Peer, broker: &str) -> Outcome<()> {
+pub async fn check_next_offset(client: &Peer, broker: &str) -> Outcome<()> {
     let offset = client.send(broker, TOPIC, "the next one").await?;
     assert_eq!(offset, QueueOffset(i64::try_from(MESSAGES)?), "at {broker}");
     Ok(())
@@ -132,10 +132,10 @@ pub async fn goes_on(client: &Peer, broker: &str) -> Outcome<()> {
 
 /// Where the leader of a group is, as clients find it.
 pub async fn leader(client: &Peer, namesrv: &str, name: &str) -> Outcome<String> {
-    let found = async || {
+    let find_master = async || {
         let masters = client.route(namesrv, "TBW102").await.ok()?;
         masters.into_iter().find(|(broker, _)| broker == name).map(|(_, address)| address)
     };
-    until("the group has a leader", || async { found().await.is_some() }).await;
-    found().await.ok_or_else(|| "the leader went away".into())
+    until("the group has a leader", || async { find_master().await.is_some() }).await;
+    find_master().await.ok_or_else(|| "the leader went away".into())
 }

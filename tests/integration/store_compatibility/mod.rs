@@ -26,20 +26,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pending::Handles;
-use server::{Folders, Server, Writer};
+use server::{StoreDirs, Server, Writer};
 
 use crate::support::{Outcome, Peer, until};
 
 /// An age of the stores at which none of their pending work is due.
-const SOON: Duration = Duration::from_secs(60);
+const AGE_NOTHING_DUE: Duration = Duration::from_secs(60);
 
 /// An age at which all of it is overdue.
-const YEARS: Duration = Duration::from_secs(10 * 365 * 86_400);
+const AGE_ALL_OVERDUE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 const MEMBERS: [&str; 3] = ["n0", "n1", "n2"];
 
 /// The clients' handles by broker name.
-const HANDLES: &str = "handles.json";
+const HANDLES_FILE: &str = "handles.json";
 
 /// The directories of the format versions from `first` on.
 fn versions(first: u32) -> Vec<PathBuf> {
@@ -51,11 +51,11 @@ fn versions(first: u32) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_opens_whole() -> Outcome<()> {
+async fn master_store_opens_intact() -> Outcome<()> {
     for version in versions(1) {
-        let server = Server::open(Folders::copy(&version)?, &["master"], SOON).await?;
+        let server = Server::open(StoreDirs::copy(&version)?, &["master"], AGE_NOTHING_DUE).await?;
         contents::check_all(&Peer::new(), &server.addresses["master"]).await?;
-        contents::goes_on(&Peer::new(), &server.addresses["master"]).await?;
+        contents::check_next_offset(&Peer::new(), &server.addresses["master"]).await?;
         server.stop().await;
     }
     Ok(())
@@ -63,9 +63,9 @@ async fn a_master_opens_whole() -> Outcome<()> {
 
 /// Alone: whatever it had lost, nobody could give it again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_opens_whole() -> Outcome<()> {
+async fn slave_store_opens_intact() -> Outcome<()> {
     for version in versions(1) {
-        let server = Server::open(Folders::copy(&version)?, &["slave"], SOON).await?;
+        let server = Server::open(StoreDirs::copy(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
         contents::check_all(&Peer::new(), &server.addresses["slave"]).await?;
         server.stop().await;
     }
@@ -74,26 +74,26 @@ async fn a_slave_opens_whole() -> Outcome<()> {
 
 /// Both together: neither throws away what the other lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_and_its_slave_open_whole() -> Outcome<()> {
+async fn master_and_slave_stores_open_intact() -> Outcome<()> {
     for version in versions(1) {
-        let server = Server::open(Folders::copy(&version)?, &["master", "slave"], SOON).await?;
+        let server = Server::open(StoreDirs::copy(&version)?, &["master", "slave"], AGE_NOTHING_DUE).await?;
         for name in ["slave", "master"] {
             contents::check_all(&Peer::new(), &server.addresses[name]).await?;
         }
-        contents::goes_on(&Peer::new(), &server.addresses["master"]).await?;
+        contents::check_next_offset(&Peer::new(), &server.addresses["master"]).await?;
         server.stop().await;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dledger_group_opens_whole() -> Outcome<()> {
+async fn dledger_stores_open_intact() -> Outcome<()> {
     for version in versions(1) {
-        let server = Server::open(Folders::copy(&version)?, &MEMBERS, SOON).await?;
+        let server = Server::open(StoreDirs::copy(&version)?, &MEMBERS, AGE_NOTHING_DUE).await?;
         let client = Peer::new();
         let leader = contents::leader(&client, server.namesrv(), "group").await?;
         contents::check_all(&client, &leader).await?;
-        contents::goes_on(&client, &leader).await?;
+        contents::check_next_offset(&client, &leader).await?;
         for name in MEMBERS {
             contents::check_messages(&client, &server.addresses[name]).await?;
         }
@@ -103,21 +103,21 @@ async fn a_dledger_group_opens_whole() -> Outcome<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_and_its_controller_open_whole() -> Outcome<()> {
+async fn broker_and_controller_stores_open_intact() -> Outcome<()> {
     for version in versions(2) {
         // The Controller runs alone at first, so what it knows can only come from its file.
-        let server = Server::open(Folders::copy(&version)?, &["controller"], SOON).await?;
+        let server = Server::open(StoreDirs::copy(&version)?, &["controller"], AGE_NOTHING_DUE).await?;
         until("the Controller knows the SyncStateSet", || async {
-            let Ok((_, page)) = server.running.page("/brokers").await else { return false };
-            let group = &serde_json::from_str::<serde_json::Value>(&page).unwrap()["controller"]["brokers"][0];
+            let Ok((_, body)) = server.running.page("/brokers").await else { return false };
+            let group = &serde_json::from_str::<serde_json::Value>(&body).unwrap()["controller"]["brokers"][0];
             group["name"] == "controlled" && group["sync_state_set"] == serde_json::json!([1])
         })
         .await;
-        let server = Server::open(server.stop().await, &["controller", "replica"], SOON * 2).await?;
+        let server = Server::open(server.stop().await, &["controller", "replica"], AGE_NOTHING_DUE * 2).await?;
         let client = Peer::new();
         let master = contents::leader(&client, server.namesrv(), "controlled").await?;
         contents::check_all(&client, &master).await?;
-        contents::goes_on(&client, &master).await?;
+        contents::check_next_offset(&client, &master).await?;
         server.stop().await;
     }
     Ok(())
@@ -126,9 +126,9 @@ async fn a_broker_and_its_controller_open_whole() -> Outcome<()> {
 /// Opens the stores when all their pending work is overdue.
 async fn overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> Outcome<()> {
     for version in versions(2) {
-        let (server, client) = (Server::open(Folders::copy(&version)?, stores, YEARS).await?, Peer::new());
+        let (server, client) = (Server::open(StoreDirs::copy(&version)?, stores, AGE_ALL_OVERDUE).await?, Peer::new());
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;
-        pending::check_delivered(&client, &master, pending::Used::No).await?;
+        pending::check_delivered(&client, &master, pending::HandlesUsed::No).await?;
         server.stop().await;
     }
     Ok(())
@@ -137,14 +137,14 @@ async fn overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -
 /// Opens the stores before their pending work is due, uses the old handles, and opens them again when the rest is due.
 async fn pending_work_waits(broker_name: &str, stores: &[&'static str]) -> Outcome<()> {
     for version in versions(2) {
-        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES))?)?;
-        let (server, client) = (Server::open(Folders::copy(&version)?, stores, SOON).await?, Peer::new());
+        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES_FILE))?)?;
+        let (server, client) = (Server::open(StoreDirs::copy(&version)?, stores, AGE_NOTHING_DUE).await?, Peer::new());
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;
-        pending::check_waiting_and_use(&client, &master, &handles[broker_name]).await?;
+        pending::check_pending_and_use_handles(&client, &master, &handles[broker_name]).await?;
 
-        let (server, client) = (Server::open(server.stop().await, stores, YEARS).await?, Peer::new());
+        let (server, client) = (Server::open(server.stop().await, stores, AGE_ALL_OVERDUE).await?, Peer::new());
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;
-        pending::check_delivered(&client, &master, pending::Used::Yes).await?;
+        pending::check_delivered(&client, &master, pending::HandlesUsed::Yes).await?;
         server.stop().await;
     }
     Ok(())
@@ -183,8 +183,8 @@ async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles(
 /// Writes what the other tests open, to the directory that `WRITE_STORES` names or else to a temporary one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn this_release_writes_the_same() -> Outcome<()> {
-    let (folder, client) = (tempfile::tempdir()?, Peer::new());
-    let writer = Writer::start(folder.path())?;
+    let (dir, client) = (tempfile::tempdir()?, Peer::new());
+    let writer = Writer::start(dir.path())?;
     let mut handles = BTreeMap::new();
     for broker_name in ["pair", "group", "controlled"] {
         let master = contents::leader(&client, &writer.namesrv, broker_name).await?;
@@ -194,16 +194,16 @@ async fn this_release_writes_the_same() -> Outcome<()> {
     }
     for name in ["slave", "n0", "n1", "n2"] {
         // A copy refuses pulls until it knows the topic.
-        contents::has_tables(&client, &writer.addresses[name]).await;
+        contents::wait_for_metadata(&client, &writer.addresses[name]).await;
         contents::check_messages(&client, &writer.addresses[name]).await?;
     }
     for name in ["master", "n0", "n1", "n2"] {
-        pending::until_saved(&folder.path().join(name)).await;
+        pending::wait_until_saved(&dir.path().join(name)).await;
     }
-    writer.end(&client).await?;
+    writer.stop_and_kill(&client).await?;
     if let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) {
-        server::keep(folder.path(), &target)?;
-        fs::write(target.join(HANDLES), serde_json::to_string_pretty(&handles)? + "\n")?;
+        server::save_fixtures(dir.path(), &target)?;
+        fs::write(target.join(HANDLES_FILE), serde_json::to_string_pretty(&handles)? + "\n")?;
     }
     Ok(())
 }

@@ -36,26 +36,26 @@ transactionCheckMax = 100000
 "#;
 
 /// A copy of the stores of one version, which a test may change.
-pub struct Folders {
-    folder: TempDir,
+pub struct StoreDirs {
+    dir: TempDir,
     /// When the stores were written, in milliseconds since 1970.
-    written: i64,
+    written_at: i64,
 }
 
-impl Folders {
-    pub fn copy(version: &Path) -> Outcome<Folders> {
-        let folder = tempfile::tempdir()?;
-        copy(version, folder.path())?;
+impl StoreDirs {
+    pub fn copy(version: &Path) -> Outcome<StoreDirs> {
+        let dir = tempfile::tempdir()?;
+        copy(version, dir.path())?;
         let log = fs::read(version.join("master/commitlog/00000000000000000000"))?;
         let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
-        Ok(Folders { folder, written: first.store_timestamp.0 })
+        Ok(StoreDirs { dir, written_at: first.store_timestamp.0 })
     }
 }
 
 /// Copies the stores that a [`Writer`] has left in `folder` to `target`.
-pub fn keep(folder: &Path, target: &Path) -> Outcome<()> {
+pub fn save_fixtures(dir: &Path, target: &Path) -> Outcome<()> {
     for name in STORES {
-        copy(&folder.join(name), &target.join(name))?;
+        copy(&dir.join(name), &target.join(name))?;
     }
     Ok(())
 }
@@ -79,12 +79,12 @@ fn copy(from: &Path, to: &Path) -> Outcome<()> {
 type Addresses = BTreeMap<&'static str, String>;
 
 /// The configuration tables for these stores, on free ports.
-fn tables(folder: &Path, names: &[&'static str]) -> (String, Addresses) {
+fn config_tables(dir: &Path, names: &[&'static str]) -> (String, Addresses) {
     let ports: BTreeMap<&str, u16> = STORES.into_iter().map(|name| (name, free_port())).collect();
     let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
     let controller = format!("127.0.0.1:{}", ports["controller"]);
     let table = |name: &&str| {
-        let (port, store) = (ports[*name], folder.join(name).display().to_string());
+        let (port, store) = (ports[*name], dir.join(name).display().to_string());
         let role = match *name {
             "controller" => {
                 return format!(
@@ -108,9 +108,9 @@ fn tables(folder: &Path, names: &[&'static str]) -> (String, Addresses) {
 }
 
 /// A wall clock that starts at a given time.
-struct StartingAt(i64, SystemClock);
+struct OffsetClock(i64, SystemClock);
 
-impl Clock for StartingAt {
+impl Clock for OffsetClock {
     fn now_millis(&self) -> i64 {
         self.0 + i64::try_from(self.monotonic().as_millis()).unwrap()
     }
@@ -124,31 +124,31 @@ impl Clock for StartingAt {
 pub struct Server {
     pub running: Running,
     pub addresses: Addresses,
-    written: i64,
+    written_at: i64,
 }
 
 impl Server {
     /// Opens these stores as if `age` had passed since they were written. Waits for a master, if one is among them.
-    pub async fn open(Folders { folder, written }: Folders, names: &[&'static str], age: Duration) -> Outcome<Server> {
-        let (tables, addresses) = tables(folder.path(), names);
-        let clock = Arc::new(StartingAt(written + i64::try_from(age.as_millis())?, SystemClock::new()));
-        let running = Running::start_in(folder, &tables, |env| Env { clock, ..env }).await?;
+    pub async fn open(StoreDirs { dir, written_at }: StoreDirs, names: &[&'static str], age: Duration) -> Outcome<Server> {
+        let (config_tables, addresses) = config_tables(dir.path(), names);
+        let clock = Arc::new(OffsetClock(written_at + i64::try_from(age.as_millis())?, SystemClock::new()));
+        let running = Running::start_in(dir, &config_tables, |env| Env { clock, ..env }).await?;
         if !matches!(names, ["slave" | "controller"]) {
             let is_writable = |line: &str| line.starts_with("mqcontainer_broker_writable{") && line.ends_with(" 1");
             until("a broker accepts writes", || async {
-                running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_writable))
+                running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_writable))
             })
             .await;
         }
-        Ok(Server { running, addresses, written })
+        Ok(Server { running, addresses, written_at })
     }
 
     pub fn namesrv(&self) -> &str {
         &self.running.namesrv
     }
 
-    pub async fn stop(self) -> Folders {
-        Folders { folder: self.running.stop().await, written: self.written }
+    pub async fn stop(self) -> StoreDirs {
+        StoreDirs { dir: self.running.stop().await, written_at: self.written_at }
     }
 }
 
@@ -161,19 +161,19 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn start(folder: &Path) -> Outcome<Writer> {
-        let (tables, addresses) = tables(folder, &STORES);
+    pub fn start(dir: &Path) -> Outcome<Writer> {
+        let (config_tables, addresses) = config_tables(dir, &STORES);
         let (admin, namesrv) = (free_port(), free_port());
-        let file = folder.join("container.toml");
-        fs::write(&file, configuration(folder, admin, namesrv, &tables))?;
+        let file = dir.join("container.toml");
+        fs::write(&file, configuration(dir, admin, namesrv, &config_tables))?;
         let program = std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned());
-        let (process, _table) = Process::begin(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
+        let (process, _banner) = Process::begin(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
         let [admin, namesrv] = [admin, namesrv].map(|port| format!("127.0.0.1:{port}"));
         Ok(Writer { process, admin, namesrv, addresses })
     }
 
     /// Stops the slave and the Controller's broker cleanly, and kills the rest.
-    pub async fn end(self, client: &Peer) -> Outcome<()> {
+    pub async fn stop_and_kill(self, client: &Peer) -> Outcome<()> {
         for (broker_name, id) in [("pair", 1), ("controlled", 0)] {
             let response = client.remove_broker_id(&self.admin, broker_name, id).await?;
             assert_eq!(response.code, 0, "{:?}", response.remark);

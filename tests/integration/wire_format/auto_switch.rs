@@ -7,10 +7,10 @@ use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-const OF_MASTER: &str = "000000010000001800000000000001ba000000020000000100000000000000000000000200000000000000dd\
+const MASTER_FRAMES_HEX: &str = "000000010000001800000000000001ba000000020000000100000000000000000000000200000000000000dd\
                          000000020000000200000000000001b80000000200000000000000dd00000000000001ba6502\
                          000000020000000000000000000001ba0000000200000000000000dd00000000000001ba";
-const OF_SLAVE: &str = "00000001000100000000000000000001\
+const SLAVE_FRAMES_HEX: &str = "00000001000100000000000000000001\
                         0000000200000000000001ba";
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -34,7 +34,7 @@ fn frames<T>(
 }
 
 #[test]
-fn javas_frames_are_read_and_written() {
+fn java_frames_round_trip() {
     let (end, epochs) =
         (PhysicalOffset(442), [(1, 0), (2, 221)].map(|(number, start)| Epoch { number, start: PhysicalOffset(start) }));
     let transfer = |at, bytes| MasterFrame::Transfer {
@@ -43,26 +43,26 @@ fn javas_frames_are_read_and_written() {
         confirmed: end,
         bytes: Bytes::from_static(bytes),
     };
-    let of_master = [MasterFrame::Welcome { end, epochs: epochs.into() }, transfer(440, b"e\x02"), transfer(442, b"")];
-    let of_slave =
+    let master_frames = [MasterFrame::Welcome { end, epochs: epochs.into() }, transfer(440, b"e\x02"), transfer(442, b"")];
+    let slave_frames =
         [SlaveFrame::Hello { broker: BrokerId(1), from_last_file: true, is_learner: false }, SlaveFrame::Report(end)];
-    assert_eq!(frames(&bytes(OF_MASTER), 1, MasterFrame::decode).unwrap(), of_master);
-    assert_eq!(frames(&bytes(OF_SLAVE), 1, SlaveFrame::decode).unwrap(), of_slave);
+    assert_eq!(frames(&bytes(MASTER_FRAMES_HEX), 1, MasterFrame::decode).unwrap(), master_frames);
+    assert_eq!(frames(&bytes(SLAVE_FRAMES_HEX), 1, SlaveFrame::decode).unwrap(), slave_frames);
     let mut written = Vec::new();
-    for frame in of_master {
+    for frame in master_frames {
         let body = frame.encode(&mut written);
         written.extend(body);
     }
-    of_slave.into_iter().for_each(|frame| frame.encode(&mut written));
-    assert_eq!(written, [bytes(OF_MASTER), bytes(OF_SLAVE)].concat());
+    slave_frames.into_iter().for_each(|frame| frame.encode(&mut written));
+    assert_eq!(written, [bytes(MASTER_FRAMES_HEX), bytes(SLAVE_FRAMES_HEX)].concat());
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn damaged_frames_are_read_alike_however_they_are_split(at: usize, byte: u8, piece in 1..50_usize) {
-        let [master, slave] = [OF_MASTER, OF_SLAVE].map(|hex| {
+    fn corrupt_frames_decode_the_same_however_they_are_split(at: usize, byte: u8, piece in 1..50_usize) {
+        let [master, slave] = [MASTER_FRAMES_HEX, SLAVE_FRAMES_HEX].map(|hex| {
             let mut bytes = bytes(hex);
             bytes[at % (hex.len() / 2)] = byte;
             bytes

@@ -11,7 +11,7 @@ use mqcontainer::protocol::frame;
 use crate::wire_format::{bodies, headers};
 
 /// One recorded frame.
-pub(crate) struct Golden {
+pub(crate) struct GoldenFrame {
     pub(crate) name: String,
     pub(crate) bytes: Vec<u8>,
     pub(crate) binary: bool,
@@ -21,34 +21,34 @@ pub(crate) struct Golden {
     pub(crate) response: Option<i32>,
 }
 
-pub(crate) fn all() -> Vec<Golden> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/wire_format/golden");
-    let mut frames: Vec<Golden> = std::fs::read_dir(folder)
+pub(crate) fn all() -> Vec<GoldenFrame> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/wire_format/golden");
+    let mut frames: Vec<GoldenFrame> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "bin"))
-        .map(|path| named(path.file_stem().unwrap().to_str().unwrap(), std::fs::read(&path).unwrap()))
+        .map(|path| from_file_name(path.file_stem().unwrap().to_str().unwrap(), std::fs::read(&path).unwrap()))
         .collect();
     frames.sort_by(|a, b| a.name.cmp(&b.name));
     frames
 }
 
-fn named(name: &str, bytes: Vec<u8>) -> Golden {
+fn from_file_name(name: &str, bytes: Vec<u8>) -> GoldenFrame {
     let parts: Vec<&str> = name.split('-').collect();
     let [_version, codec, code, direction, rest @ ..] = parts.as_slice() else {
         panic!("{name} is not VERSION-CODEC-CODE-DIRECTION[-N]");
     };
-    let answer = rest.first().map_or(0, |code| code.parse().unwrap());
-    Golden {
+    let response_code = rest.first().map_or(0, |code| code.parse().unwrap());
+    GoldenFrame {
         name: name.to_owned(),
         bytes,
         binary: *codec == "binary",
         request: code.parse().unwrap(),
-        response: (*direction == "response").then_some(answer),
+        response: (*direction == "response").then_some(response_code),
     }
 }
 
-pub(crate) fn decode(golden: &Golden) -> Command {
+pub(crate) fn decode(golden: &GoldenFrame) -> Command {
     let mut input = BytesMut::from(&golden.bytes[..]);
     let command = frame::decode(&mut input).unwrap().unwrap();
     assert!(input.is_empty(), "{}: one frame per file", golden.name);
@@ -56,7 +56,7 @@ pub(crate) fn decode(golden: &Golden) -> Command {
 }
 
 #[test]
-fn frames_are_what_their_names_say_and_are_written_byte_for_byte() {
+fn frames_match_their_file_names_and_round_trip_byte_for_byte() {
     for golden in all() {
         let command = decode(&golden);
         let name = &golden.name;
@@ -103,7 +103,7 @@ fn typed_headers_hold_every_field() {
 }
 
 #[test]
-fn typed_bodies_hold_every_member() {
+fn typed_bodies_hold_every_json_field() {
     for golden in all() {
         bodies::check(&golden, &decode(&golden));
     }

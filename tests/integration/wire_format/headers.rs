@@ -6,10 +6,10 @@ use mqcontainer::protocol::headers::{
     client, group_admin, namesrv, offset, pull, query, send, stats_admin, topic_admin,
 };
 
-use crate::wire_format::golden::Golden;
+use crate::wire_format::golden::GoldenFrame;
 
 /// Fields that belong to no header struct: hooks, and marks a broker adds to every answer of a send.
-const OUTSIDE: [&str; 5] = ["ReqT", "bname", "lo", "MSG_REGION", "TRACE_ON"];
+const UNTYPED_FIELDS: [&str; 5] = ["ReqT", "bname", "lo", "MSG_REGION", "TRACE_ON"];
 
 /// Decodes the typed header and writes it again; decoding that once more must give the same header.
 macro_rules! again {
@@ -24,19 +24,19 @@ macro_rules! again {
     }};
 }
 
-pub(crate) fn check(golden: &Golden, command: &Command) {
+pub(crate) fn check(golden: &GoldenFrame, command: &Command) {
     let name = &golden.name;
-    let again = match golden.response {
+    let encoded = match golden.response {
         None => request(golden.request, &command.ext),
         Some(0) => response(golden.request, &command.ext),
         // Of the answers that are no success only those of a pull carry a header, and not all of those do.
         Some(19..=21) => response(golden.request, &command.ext),
         Some(_) => return,
     };
-    let again = again.unwrap_or_else(|error| panic!("{name}: {error}"));
+    let encoded = encoded.unwrap_or_else(|error| panic!("{name}: {error}"));
     for (field, value) in command.ext.iter() {
-        if !OUTSIDE.contains(&field) {
-            assert_eq!(again.get(field), Some(value), "{name}: {field}");
+        if !UNTYPED_FIELDS.contains(&field) {
+            assert_eq!(encoded.get(field), Some(value), "{name}: {field}");
         }
     }
 }
@@ -111,8 +111,8 @@ fn response(request: i32, ext: &ExtFields) -> Result<ExtFields, String> {
 /// The short names, which [`send::SendRequest::encode`] does not write.
 fn send_v2(ext: &ExtFields) -> Result<ExtFields, String> {
     let header = send::SendRequest::decode(ext).map_err(|error| error.to_string())?;
-    let mut again = ExtFields::default();
-    header.encode_v2(&mut again);
-    assert_eq!(send::SendRequest::decode(&again), Ok(header));
-    Ok(again)
+    let mut encoded = ExtFields::default();
+    header.encode_v2(&mut encoded);
+    assert_eq!(send::SendRequest::decode(&encoded), Ok(header));
+    Ok(encoded)
 }

@@ -13,11 +13,11 @@ use crate::wire_format::golden;
 const MUTATIONS_PER_FRAME: u64 = 300;
 
 /// xorshift64*: enough chance for a test, and the same on every machine.
-struct Chance(u64);
+struct XorShift(u64);
 
-impl Chance {
-    fn new(seed: u64) -> Chance {
-        Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+impl XorShift {
+    fn new(seed: u64) -> XorShift {
+        XorShift(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -28,7 +28,7 @@ impl Chance {
     }
 
     fn mutate(&mut self, bytes: &mut Vec<u8>) {
-        const TELLING: [u8; 8] = [0, 1, 0x7F, 0x80, 0xFF, b'"', b'{', b'\\'];
+        const BOUNDARY_BYTES: [u8; 8] = [0, 1, 0x7F, 0x80, 0xFF, b'"', b'{', b'\\'];
         for _ in 0..=self.below(4) {
             if bytes.is_empty() {
                 return;
@@ -36,7 +36,7 @@ impl Chance {
             let at = self.below(bytes.len());
             match self.below(5) {
                 0 => bytes[at] ^= 1 << self.below(8),
-                1 => bytes[at] = TELLING[self.below(TELLING.len())],
+                1 => bytes[at] = BOUNDARY_BYTES[self.below(BOUNDARY_BYTES.len())],
                 2 => bytes.truncate(at),
                 3 => bytes.insert(at, self.below(256) as u8),
                 _ => {
@@ -54,8 +54,8 @@ fn read_connection(bytes: &[u8]) -> usize {
     let mut frames = 0;
     while let Ok(Some(command)) = frame::decode(&mut input) {
         frames += 1;
-        let again = frame::encode_to_bytes(&command);
-        assert_eq!(frame::decode(&mut BytesMut::from(&again[..])), Ok(Some(command.clone())));
+        let encoded = frame::encode_to_bytes(&command);
+        assert_eq!(frame::decode(&mut BytesMut::from(&encoded[..])), Ok(Some(command.clone())));
         let body = command.body.to_bytes();
         let read = SendRequest::decode(&command.ext).is_ok() as usize
             + PullRequest::decode(&command.ext).is_ok() as usize
@@ -84,7 +84,7 @@ fn mutated_frames_never_panic_and_never_misread() {
     for (number, golden) in golden::all().iter().enumerate() {
         for seed in 0..MUTATIONS_PER_FRAME {
             let mut bytes = golden.bytes.clone();
-            Chance::new(seed << 16 | number as u64).mutate(&mut bytes);
+            XorShift::new(seed << 16 | number as u64).mutate(&mut bytes);
             decoded += read_connection(&bytes);
         }
     }
@@ -100,17 +100,17 @@ fn mutated_records_never_panic_and_never_misread() {
     let mut decoded = 0;
     for seed in 0..20_000 {
         let mut bytes = record.to_vec();
-        Chance::new(seed).mutate(&mut bytes);
+        XorShift::new(seed).mutate(&mut bytes);
         decoded += usize::from(read_record(&bytes));
     }
     assert!((1..20_000).contains(&decoded), "{decoded}");
 }
 
 #[test]
-fn noise_is_refused_after_its_first_bytes_or_waits_for_a_frame() {
+fn random_bytes_are_rejected_unless_they_start_with_a_valid_length() {
     for seed in 0..20_000 {
-        let mut chance = Chance::new(seed);
-        let mut bytes: Vec<u8> = (0..8 + chance.below(64)).map(|_| chance.below(256) as u8).collect();
+        let mut rng = XorShift::new(seed);
+        let mut bytes: Vec<u8> = (0..8 + rng.below(64)).map(|_| rng.below(256) as u8).collect();
         // Half of it starts with a length that could be one.
         if seed % 2 == 0 {
             bytes[..2].fill(0);

@@ -27,15 +27,15 @@ use std::time::{Duration, Instant};
 
 use super::deployment::Deployment;
 use super::language::Language;
-use crate::run::Killed;
+use crate::run::KillOnDrop;
 
 /// Longest wait for what must happen; never a measure of speed.
 pub const DEADLINE: Duration = Duration::from_secs(240);
 
 /// Seconds of invisibility that no test waits for.
-pub const FOR_LONG: &str = "900";
+pub const LONG_INVISIBLE_SECS: &str = "900";
 
-pub type Words<'a> = [(&'a str, &'a str)];
+pub type Arguments<'a> = [(&'a str, &'a str)];
 
 /// The words of a line; one that is not there is empty.
 #[derive(Clone, Debug)]
@@ -50,151 +50,151 @@ impl Index<&str> for Fields {
 }
 
 /// Who waits for the lines of one number.
-struct Waiting {
+struct PendingRequest {
     messages: Sender<Fields>,
     outcome: Sender<Result<Fields, String>>,
 }
 
 /// A running program.
-pub struct Program {
+pub struct ClientProcess {
     pub language: Language,
     endpoint: String,
     input: Mutex<ChildStdin>,
-    numbers: AtomicU32,
-    waiting: Arc<Mutex<HashMap<String, Waiting>>>,
-    _process: Killed,
+    next_request_id: AtomicU32,
+    pending: Arc<Mutex<HashMap<String, PendingRequest>>>,
+    _process: KillOnDrop,
 }
 
 /// What a line brought.
-pub struct Done {
-    number: String,
+pub struct CommandResult {
+    request_id: String,
     pub fields: Fields,
     pub messages: Receiver<Fields>,
 }
 
-impl Program {
-    pub fn start(language: Language, mut command: Command, deployment: &Deployment) -> Program {
+impl ClientProcess {
+    pub fn start(language: Language, mut command: Command, deployment: &Deployment) -> ClientProcess {
         let home = deployment.directory();
         command.current_dir(home).env("HOME", home).stdin(Stdio::piped()).stdout(Stdio::piped());
         command.stderr(File::create(home.join(format!("{language:?}.log"))).unwrap());
-        let mut process = Killed(command.spawn().unwrap());
+        let mut process = KillOnDrop(command.spawn().unwrap());
         let (input, output) = (process.0.stdin.take().unwrap(), process.0.stdout.take().unwrap());
-        let waiting = Arc::<Mutex<HashMap<String, Waiting>>>::default();
-        let readers = Arc::clone(&waiting);
+        let pending = Arc::<Mutex<HashMap<String, PendingRequest>>>::default();
+        let reader_pending = Arc::clone(&pending);
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                deliver(&line, &readers.lock().unwrap());
+                deliver(&line, &reader_pending.lock().unwrap());
             }
-            readers.lock().unwrap().clear();
+            reader_pending.lock().unwrap().clear();
         });
         let endpoint = deployment.endpoint();
-        Program { language, endpoint, input: Mutex::new(input), numbers: AtomicU32::new(0), waiting, _process: process }
+        ClientProcess { language, endpoint, input: Mutex::new(input), next_request_id: AtomicU32::new(0), pending, _process: process }
     }
 
-    fn ask(&self, verb: &str, words: &Words) -> Result<Done, String> {
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed).to_string();
+    fn execute(&self, verb: &str, args: &Arguments) -> Result<CommandResult, String> {
+        let request_id = self.next_request_id.fetch_add(1, Ordering::Relaxed).to_string();
         let (messages, outcome) = (mpsc::channel(), mpsc::channel());
-        self.waiting.lock().unwrap().insert(number.clone(), Waiting { messages: messages.0, outcome: outcome.0 });
-        let words: Vec<String> = words.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let line = format!("{number}\t{verb}\t{}\n", words.join("\t"));
+        self.pending.lock().unwrap().insert(request_id.clone(), PendingRequest { messages: messages.0, outcome: outcome.0 });
+        let args: Vec<String> = args.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let line = format!("{request_id}\t{verb}\t{}\n", args.join("\t"));
         self.input.lock().unwrap().write_all(line.as_bytes()).expect("the program runs");
         let outcome = outcome.1.recv_timeout(DEADLINE).unwrap_or_else(|error| panic!("{line:.200}: {error}"));
-        Ok(Done { number, fields: outcome?, messages: messages.1 })
+        Ok(CommandResult { request_id, fields: outcome?, messages: messages.1 })
     }
 
     /// Starts a client of this kind; `words` may name another endpoint.
-    pub fn client(&self, kind: &str, topic: &str, words: &Words) -> Client<'_> {
-        let all = [("endpoint", &*self.endpoint), ("topic", topic)].into_iter().chain(words.iter().copied());
-        let words = Vec::from_iter(all.collect::<HashMap<_, _>>());
-        let start = || self.ask(kind, &words);
-        let again = |error| {
+    pub fn client(&self, kind: &str, topic: &str, args: &Arguments) -> Client<'_> {
+        let all = [("endpoint", &*self.endpoint), ("topic", topic)].into_iter().chain(args.iter().copied());
+        let args = Vec::from_iter(all.collect::<HashMap<_, _>>());
+        let start = || self.execute(kind, &args);
+        let retry = |error| {
             println!("start of {kind} of {topic}: {error}");
             start()
         };
         // Libraries give a start a few seconds, which a loaded machine may not keep.
-        let started = start().or_else(again).or_else(again);
-        let Done { number, messages, .. } = started.unwrap_or_else(|error| panic!("start of {kind}: {error}"));
-        Client { program: self, number, topic: topic.to_owned(), messages }
+        let started = start().or_else(retry).or_else(retry);
+        let CommandResult { request_id, messages, .. } = started.unwrap_or_else(|error| panic!("start of {kind}: {error}"));
+        Client { program: self, request_id, topic: topic.to_owned(), messages }
     }
 }
 
 /// Libraries print too; such lines have no number that anybody waits for.
-fn deliver(line: &str, waiting: &HashMap<String, Waiting>) {
-    let mut words = line.split('\t');
-    let (Some(waiting), Some(kind)) = (words.next().and_then(|number| waiting.get(number)), words.next()) else {
+fn deliver(line: &str, pending: &HashMap<String, PendingRequest>) {
+    let mut parts = line.split('\t');
+    let (Some(pending), Some(kind)) = (parts.next().and_then(|request_id| pending.get(request_id)), parts.next()) else {
         return;
     };
-    let pairs = words.filter_map(|word| word.split_once('='));
+    let pairs = parts.filter_map(|word| word.split_once('='));
     let fields = Fields(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
     match kind {
-        "message" => drop(waiting.messages.send(fields)),
-        "ok" => drop(waiting.outcome.send(Ok(fields))),
-        _ => drop(waiting.outcome.send(Err(fields["text"].to_owned()))),
+        "message" => drop(pending.messages.send(fields)),
+        "ok" => drop(pending.outcome.send(Ok(fields))),
+        _ => drop(pending.outcome.send(Err(fields["text"].to_owned()))),
     }
 }
 
 /// A producer or consumer of one topic.
 pub struct Client<'p> {
-    program: &'p Program,
-    number: String,
+    program: &'p ClientProcess,
+    request_id: String,
     topic: String,
     messages: Receiver<Fields>,
 }
 
 impl Client<'_> {
-    pub fn attempt(&self, verb: &str, words: &Words) -> Result<Done, String> {
-        self.program.ask(verb, &[&[("client", &*self.number), ("topic", &*self.topic)], words].concat())
+    pub fn try_run(&self, verb: &str, args: &Arguments) -> Result<CommandResult, String> {
+        self.program.execute(verb, &[&[("client", &*self.request_id), ("topic", &*self.topic)], args].concat())
     }
 
     #[track_caller]
-    pub fn must(&self, verb: &str, words: &Words) -> Done {
-        self.attempt(verb, words).expect(verb)
+    pub fn run(&self, verb: &str, args: &Arguments) -> CommandResult {
+        self.try_run(verb, args).expect(verb)
     }
 
     #[track_caller]
-    pub fn send(&self, body: &str, words: &Words) -> Fields {
-        self.must("send", &[&[("body", body)], words].concat()).fields
+    pub fn send(&self, body: &str, args: &Arguments) -> Fields {
+        self.run("send", &[&[("body", body)], args].concat()).fields
     }
 
     #[track_caller]
     pub fn ack(&self, message: &Fields) {
-        self.must("ack", &[("id", &message["id"])]);
+        self.run("ack", &[("id", &message["id"])]);
     }
 
     /// At least so many messages of a simple consumer, not acknowledged.
     #[track_caller]
     pub fn receive(&self, count: usize, invisible: &str) -> Vec<Fields> {
-        let (mut got, began) = (Vec::new(), Instant::now());
-        while got.len() < count {
-            assert!(began.elapsed() < DEADLINE, "{} of {count} messages: {:.2000}", got.len(), format!("{got:?}"));
-            got.extend(self.must("receive", &[("invisible", invisible)]).messages.try_iter());
+        let (mut received, started_at) = (Vec::new(), Instant::now());
+        while received.len() < count {
+            assert!(started_at.elapsed() < DEADLINE, "{} of {count} messages: {:.2000}", received.len(), format!("{received:?}"));
+            received.extend(self.run("receive", &[("invisible", invisible)]).messages.try_iter());
         }
-        got
+        received
     }
 
     /// At least so many messages of a simple consumer, each acknowledged before it asks for more.
     #[track_caller]
     pub fn consume(&self, count: usize) -> Vec<Fields> {
-        let mut got = Vec::new();
-        while got.len() < count {
-            got.extend(self.receive(1, FOR_LONG).into_iter().inspect(|message| self.ack(message)));
+        let mut received = Vec::new();
+        while received.len() < count {
+            received.extend(self.receive(1, LONG_INVISIBLE_SECS).into_iter().inspect(|message| self.ack(message)));
         }
-        got
+        received
     }
 
     /// The next messages of a listener or a checker.
     #[track_caller]
-    pub fn heard(&self, count: usize) -> Vec<Fields> {
-        let got: Vec<Fields> = (0..count).map_while(|_| self.messages.recv_timeout(DEADLINE).ok()).collect();
-        assert_eq!(got.len(), count, "{got:?}");
-        got
+    pub fn await_callbacks(&self, count: usize) -> Vec<Fields> {
+        let received: Vec<Fields> = (0..count).map_while(|_| self.messages.recv_timeout(DEADLINE).ok()).collect();
+        assert_eq!(received.len(), count, "{received:?}");
+        received
     }
 }
 
 impl Drop for Client<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            self.must("close", &[]);
+            self.run("close", &[]);
         }
     }
 }

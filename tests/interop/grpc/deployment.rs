@@ -20,21 +20,21 @@ use crate::support::{Peer, create_topic_command};
 use crate::toolchain;
 
 /// A producer that ends its transaction by itself has 15 s for that.
-const BROKER: &str = "transactionTimeOut=15000\ntransactionCheckInterval=1000\ntransactionCheckMax=1000\n\
+const BROKER_CONFIG: &str = "transactionTimeOut=15000\ntransactionCheckInterval=1000\ntransactionCheckMax=1000\n\
                       brokerFastFailureEnable=false\nrecallMessageEnable=true\nenableLmq=true\nenableMultiDispatch=true";
 
 /// Short polls, so that consumers soon turn to the other broker, and close soon.
-const PROXY: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 2000\n\
+const PROXY_CONFIG: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 2000\n\
                      grpcClientConsumerMaxLongPollingTimeoutMillis = 2000\ndefaultInvisibleTimeMills = 15000";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// One broker in the Proxy's container, one in another.
-    Beside,
+    Colocated,
     /// Two brokers in another container. gRPC clients are given the port of remoting.
-    BeforeOurs,
+    StandaloneWithNative,
     /// Java's NameServer and broker.
-    BeforeJava,
+    StandaloneWithJava,
 }
 
 pub struct Deployment {
@@ -45,29 +45,29 @@ pub struct Deployment {
     grpc: String,
     proxy: Mutex<Server>,
     /// Another Proxy, alone, and its address.
-    second: OnceLock<(Server, String)>,
+    second_proxy: OnceLock<(Server, String)>,
     /// What starts the Proxy's container again, and its HTTP port.
     configuration: (String, u16),
     /// The NameServer, and the brokers that are not with the Proxy.
     cluster: Server,
     admin: Peer,
     runtime: Runtime,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Deployment {
     /// None when it needs Java and there is none.
     pub fn start(layout: Layout) -> Option<Deployment> {
-        let folder = tempfile::tempdir().unwrap();
-        let behind = folder.path().join("cluster");
-        fs::create_dir(&behind).unwrap();
-        let mut brokers = ["broker-a", "broker-b"].map(|name| Broker::replica(name, 0, BROKER, &behind)).to_vec();
+        let dir = tempfile::tempdir().unwrap();
+        let cluster_dir = dir.path().join("cluster");
+        fs::create_dir(&cluster_dir).unwrap();
+        let mut brokers = ["broker-a", "broker-b"].map(|name| Broker::replica(name, 0, BROKER_CONFIG, &cluster_dir)).to_vec();
         let cluster = match layout {
-            Layout::Beside => Server::ours(&behind, brokers[1..].to_vec(), None),
-            Layout::BeforeOurs => Server::ours(&behind, brokers.clone(), None),
-            Layout::BeforeJava => {
+            Layout::Colocated => Server::native(&cluster_dir, brokers[1..].to_vec(), None),
+            Layout::StandaloneWithNative => Server::native(&cluster_dir, brokers.clone(), None),
+            Layout::StandaloneWithJava => {
                 let java = toolchain::java()?;
-                let mut cluster = Server::java_namesrv(java, &behind);
+                let mut cluster = Server::java_namesrv(java, &cluster_dir);
                 brokers.truncate(1);
                 cluster.add_java_brokers(java, brokers.clone());
                 cluster
@@ -77,15 +77,15 @@ impl Deployment {
         let mut toml = format!(
             "[container]\nlistenPort = {container}\nnamesrvAddr = \"{}\"\nbindAddress = \"127.0.0.1\"\n\
              [http]\nlisten = \"127.0.0.1:{http}\"\n\
-             [proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{PROXY}\n",
+             [proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{PROXY_CONFIG}\n",
             cluster.namesrv
         );
-        if layout == Layout::Beside {
-            fs::write(folder.path().join("broker.conf"), brokers[0].properties(&cluster.namesrv)).unwrap();
+        if layout == Layout::Colocated {
+            fs::write(dir.path().join("broker.conf"), brokers[0].properties(&cluster.namesrv)).unwrap();
             toml.push_str("[[broker]]\ninclude = \"broker.conf\"\n");
         }
         let configuration = (toml, http);
-        let proxy = Mutex::new(start_proxy(folder.path(), &configuration, &cluster, &brokers));
+        let proxy = Mutex::new(start_proxy(dir.path(), &configuration, &cluster, &brokers));
         let [grpc, remoting] = [grpc, remoting].map(|port| format!("127.0.0.1:{port}"));
         let runtime = Runtime::new().unwrap();
         let admin = runtime.block_on(async { Peer::new() });
@@ -96,35 +96,35 @@ impl Deployment {
             remoting,
             grpc,
             proxy,
-            second,
+            second_proxy: second,
             configuration,
             cluster,
             admin,
             runtime,
-            folder,
+            dir,
         })
     }
 
     pub fn directory(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// What gRPC clients are given.
     pub fn endpoint(&self) -> String {
-        if self.layout == Layout::BeforeOurs { self.remoting.clone() } else { self.grpc.clone() }
+        if self.layout == Layout::StandaloneWithNative { self.remoting.clone() } else { self.grpc.clone() }
     }
 
     /// The same, and that of a second Proxy.
     pub fn two_endpoints(&self) -> [String; 2] {
-        let (_, second) = self.second.get_or_init(|| {
-            let ([grpc, http], folder) = ([(); 2].map(|()| free_ports(&[0])), self.directory().join("second"));
-            fs::create_dir(&folder).unwrap();
+        let (_, second) = self.second_proxy.get_or_init(|| {
+            let ([grpc, http], dir) = ([(); 2].map(|()| free_ports(&[0])), self.directory().join("second"));
+            fs::create_dir(&dir).unwrap();
             let toml = format!(
                 "[http]\nlisten = \"127.0.0.1:{http}\"\n[proxy]\nnamesrvAddr = \"{}\"\nbindAddress = \"127.0.0.1\"\n\
-                 grpcServerPort = {grpc}\nremotingListenPort = 0\n{PROXY}\n",
+                 grpcServerPort = {grpc}\nremotingListenPort = 0\n{PROXY_CONFIG}\n",
                 self.cluster.namesrv
             );
-            (start_proxy(&folder, &(toml, http), &self.cluster, &[]), format!("127.0.0.1:{grpc}"))
+            (start_proxy(&dir, &(toml, http), &self.cluster, &[]), format!("127.0.0.1:{grpc}"))
         });
         [self.endpoint(), second.clone()]
     }
@@ -142,14 +142,14 @@ impl Deployment {
 
     /// A topic for messages of this type with one queue on each of these brokers; returns when it has its route.
     pub fn create_topic(&self, topic: &str, kind: &str, brokers: &[Broker]) {
-        self.tell(brokers, &create_topic_command(topic, kind, 1));
+        self.call_brokers(brokers, &create_topic_command(topic, kind, 1));
         let route = || self.runtime.block_on(self.admin.route(&self.cluster.namesrv, topic));
         eventually("a route", || route().ok().filter(|masters| masters.len() == brokers.len()));
     }
 
     pub fn create_group(&self, group: &SubscriptionGroupConfig) {
         let (code, body) = (request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, Bytes::from(json::to_java(group)).into());
-        self.tell(&self.brokers, &Command { code, body, ..Command::default() });
+        self.call_brokers(&self.brokers, &Command { code, body, ..Command::default() });
     }
 
     /// Waits until the first broker has dead letters of this group, and returns their bodies.
@@ -160,19 +160,19 @@ impl Deployment {
     }
 
     /// Waits until the first broker has a timer with all these words in its body, and returns that.
-    pub fn timer_with(&self, words: &[&str]) -> String {
+    pub fn timer_with(&self, fragments: &[&str]) -> String {
         let (broker, mut next) = (self.brokers[0].address(), QueueOffset(0));
         eventually("a timer", || {
             let bodies = self.runtime.block_on(self.admin.pull(&broker, topic_name::WHEEL_TIMER, next)).ok()?;
             next.0 += bodies.len() as i64;
-            bodies.into_iter().find(|body| words.iter().all(|word| body.contains(word)))
+            bodies.into_iter().find(|body| fragments.iter().all(|word| body.contains(word)))
         })
     }
 
-    pub fn tell(&self, brokers: &[Broker], command: &Command) {
+    pub fn call_brokers(&self, brokers: &[Broker], command: &Command) {
         // Java's broker registers after each change, and would keep the Proxy's questions waiting behind many.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         for broker in brokers {
             self.runtime.block_on(self.admin.call(&broker.address(), command.clone())).unwrap();
         }
@@ -182,7 +182,7 @@ impl Deployment {
 impl Drop for Deployment {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.folder.disable_cleanup(true);
+            self.dir.disable_cleanup(true);
             eprintln!(
                 "{}{}the libraries' logs stay in {:?}",
                 self.proxy().logs(),
@@ -193,19 +193,19 @@ impl Drop for Deployment {
     }
 }
 
-fn start_proxy(folder: &Path, (toml, http): &(String, u16), cluster: &Server, brokers: &[Broker]) -> Server {
+fn start_proxy(dir: &Path, (toml, http): &(String, u16), cluster: &Server, brokers: &[Broker]) -> Server {
     let program = Path::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    Server::container(program, folder, toml, *http, (&cluster.namesrv, brokers.to_vec()))
+    Server::container(program, dir, toml, *http, (&cluster.namesrv, brokers.to_vec()))
 }
 
 #[track_caller]
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
+pub fn eventually<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let started_at = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(began.elapsed() < DEADLINE, "still not: {what}");
+        assert!(started_at.elapsed() < DEADLINE, "still not: {description}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use crate::run::jvm;
-use crate::toolchain::{built, built_from, maven_turn, present};
+use crate::toolchain::{build_cached, build_cached_by_file, lock_maven, is_installed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
@@ -23,12 +23,12 @@ impl Language {
     /// What starts its program; none where its tools are missing.
     pub fn command(self) -> Option<Command> {
         static BUILDING: Mutex<()> = Mutex::new(());
-        let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _build_guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         match self {
-            Language::Java => (present("java", "-version") && present("mvn", "-v")).then(java),
-            Language::Go => present("go", "version").then(go),
-            Language::Python => present("python3", "-mpip").then(python),
-            Language::Node => present("npm", "-v").then(node),
+            Language::Java => (is_installed("java", "-version") && is_installed("mvn", "-v")).then(java),
+            Language::Go => is_installed("go", "version").then(go),
+            Language::Python => is_installed("python3", "-mpip").then(python),
+            Language::Node => is_installed("npm", "-v").then(node),
             Language::Rust => Some(rust()),
         }
     }
@@ -38,16 +38,16 @@ fn source(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/grpc").join(file)
 }
 
-fn command(line: &str, folder: &Path, last: impl AsRef<std::ffi::OsStr>) -> Command {
+fn command(line: &str, dir: &Path, last_arg: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut words = line.split(' ');
     let mut command = Command::new(words.next().unwrap());
-    command.args(words).arg(last).current_dir(folder);
+    command.args(words).arg(last_arg).current_dir(dir);
     command
 }
 
 fn java() -> Command {
-    let _turn = maven_turn();
-    let build = built("grpc/java", |source, build| {
+    let _maven_guard = lock_maven();
+    let build = build_cached("grpc/java", |source, build| {
         command("mvn -B -q process-classes", source, format!("-Dinterop.build={}", build.display()))
     });
     let jars = fs::read_to_string(build.join("grpc/classpath")).unwrap();
@@ -57,12 +57,12 @@ fn java() -> Command {
 }
 
 fn go() -> Command {
-    let build = built("grpc/go", |source, build| command("go build -buildvcs=false -o", source, build.join("client")));
+    let build = build_cached("grpc/go", |source, build| command("go build -buildvcs=false -o", source, build.join("client")));
     Command::new(build.join("client"))
 }
 
 fn python() -> Command {
-    let libraries = built_from("grpc/python", "requirements.txt", |source, build| {
+    let libraries = build_cached_by_file("grpc/python", "requirements.txt", |source, build| {
         command("python3 -m pip install -q --no-compile -r requirements.txt --target", source, build)
     });
     let mut python = Command::new("python3");
@@ -71,7 +71,7 @@ fn python() -> Command {
 }
 
 fn node() -> Command {
-    let libraries = built_from("grpc/node", "package-lock.json", |source, build| {
+    let libraries = build_cached_by_file("grpc/node", "package-lock.json", |source, build| {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(source.join(file), build.join(file)).unwrap();
         }

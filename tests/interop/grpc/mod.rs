@@ -16,24 +16,24 @@ mod scenarios;
 
 use std::thread;
 
-use client::Program;
+use client::ClientProcess;
 use deployment::{Deployment, Layout};
 use language::Language;
-use scenarios::{BEFORE_JAVA, SCENARIOS, Scene};
+use scenarios::{JAVA_BROKER_SCENARIOS, SCENARIOS, ScenarioContext};
 
 #[test]
-fn with_the_proxy_beside_brokers() {
-    run(Layout::Beside);
+fn with_a_proxy_colocated_with_brokers() {
+    run(Layout::Colocated);
 }
 
 #[test]
-fn with_the_proxy_alone_before_our_brokers() {
-    run(Layout::BeforeOurs);
+fn with_a_standalone_proxy_and_native_brokers() {
+    run(Layout::StandaloneWithNative);
 }
 
 #[test]
-fn with_the_proxy_alone_before_a_java_broker() {
-    run(Layout::BeforeJava);
+fn with_a_standalone_proxy_and_a_java_broker() {
+    run(Layout::StandaloneWithJava);
 }
 
 /// Everything at once, for scenarios mostly wait.
@@ -42,21 +42,21 @@ fn run(layout: Layout) {
         Language::ALL.into_iter().filter(|language| is_chosen("INTEROP_LANGUAGES", &format!("{language:?}")));
     let commands: Vec<_> = languages.filter_map(|language| Some((language, language.command()?))).collect();
     let Some(deployment) = &Deployment::start(layout) else { return };
-    let start = |(language, command)| Program::start(language, command, deployment);
-    let programs: Vec<Program> = commands.into_iter().map(start).collect();
-    let more = if layout == Layout::BeforeJava { BEFORE_JAVA } else { &[] };
+    let start = |(language, command)| ClientProcess::start(language, command, deployment);
+    let programs: Vec<ClientProcess> = commands.into_iter().map(start).collect();
+    let extra_scenarios = if layout == Layout::StandaloneWithJava { JAVA_BROKER_SCENARIOS } else { &[] };
     thread::scope(|scope| {
         for program in &programs {
-            for (name, languages, scenario) in SCENARIOS.iter().chain(more) {
+            for (name, languages, scenario) in SCENARIOS.iter().chain(extra_scenarios) {
                 if languages.contains(&program.language) && is_chosen("INTEROP_SCENARIOS", name) {
-                    let scene = Scene::new(deployment, program, name);
-                    let thread = thread::Builder::new().name(scene.name.clone());
-                    thread.spawn_scoped(scope, move || scene.play(*scenario)).unwrap();
+                    let context = ScenarioContext::new(deployment, program, name);
+                    let thread = thread::Builder::new().name(context.name.clone());
+                    thread.spawn_scoped(scope, move || context.run(*scenario)).unwrap();
                 }
             }
         }
         if is_chosen("INTEROP_SCENARIOS", "everybody") {
-            scenarios::everybody_reads_everybody(deployment, &programs);
+            scenarios::every_language_reads_every_other(deployment, &programs);
         }
     });
     if is_chosen("INTEROP_SCENARIOS", "restart") {

@@ -7,16 +7,16 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::client::{Client, DEADLINE, FOR_LONG, Program};
+use super::client::{Client, DEADLINE, LONG_INVISIBLE_SECS, ClientProcess};
 use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language;
-use super::scenarios::{BUT_RUST, Scene};
+use super::scenarios::{ALL_EXCEPT_RUST, ScenarioContext};
 
 /// Sends of each language that are answered before the kill, at least, and as many after it.
 const SENDS: usize = 30;
 
 /// Between two sends, so that consumers keep up.
-const PACE: Duration = Duration::from_millis(20);
+const SEND_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 struct Progress {
@@ -29,7 +29,7 @@ struct Progress {
 
 impl Progress {
     /// Returns when the clients of all scenes have started.
-    fn has_started(&self) {
+    fn wait_for_all_started(&self) {
         self.starting.fetch_sub(1, SeqCst);
         eventually("the other scenes", || (self.starting.load(SeqCst) == 0).then_some(()));
     }
@@ -39,26 +39,26 @@ impl Progress {
     }
 }
 
-type Play = fn(&Scene, &Progress);
+type RestartScenario = fn(&ScenarioContext, &Progress);
 
-const SCENES: [(&str, &[Language], Play); 3] = [
+const RESTART_SCENARIOS: [(&str, &[Language], RestartScenario); 3] = [
     ("restart", &Language::ALL, nothing_is_lost),
     // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/messaging/grpc-clients.md).
-    ("restart-check", &[Language::Java, Language::Node], a_producer_is_asked),
-    ("restart-lite", BUT_RUST, a_subscriber_goes_on),
+    ("restart-check", &[Language::Java, Language::Node], a_producer_receives_check_backs),
+    ("restart-lite", ALL_EXCEPT_RUST, a_lite_subscriber_continues),
 ];
 
-pub fn under_load(deployment: &Deployment, programs: &[Program]) {
-    let scenes = programs.iter().flat_map(|program| {
-        let offered = SCENES.into_iter().filter(|(_, languages, _)| languages.contains(&program.language));
-        offered.map(move |(name, _, play)| (Scene::new(deployment, program, name), play))
+pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
+    let runs = programs.iter().flat_map(|program| {
+        let supported = RESTART_SCENARIOS.into_iter().filter(|(_, languages, _)| languages.contains(&program.language));
+        supported.map(move |(name, _, scenario)| (ScenarioContext::new(deployment, program, name), scenario))
     });
-    let scenes: Vec<_> = scenes.collect();
-    let progress = &Progress { starting: scenes.len().into(), ..Progress::default() };
+    let runs: Vec<_> = runs.collect();
+    let progress = &Progress { starting: runs.len().into(), ..Progress::default() };
     thread::scope(|scope| {
-        for (scene, play) in scenes {
-            let thread = thread::Builder::new().name(scene.name.clone());
-            thread.spawn_scoped(scope, move || scene.play(|scene| play(scene, progress))).unwrap();
+        for (context, scenario) in runs {
+            let thread = thread::Builder::new().name(context.name.clone());
+            thread.spawn_scoped(scope, move || context.run(|context| scenario(context, progress))).unwrap();
         }
         eventually("load of all languages", || (progress.loaded.load(SeqCst) == programs.len()).then_some(()));
         deployment.kill_and_start_proxy();
@@ -66,76 +66,76 @@ pub fn under_load(deployment: &Deployment, programs: &[Program]) {
     });
 }
 
-fn nothing_is_lost(scene: &Scene, progress: &Progress) {
-    let producer = scene.wide_producer("NORMAL");
+fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
+    let producer = context.multi_broker_producer("NORMAL");
     // Java's broker keeps what was on its way to a push consumer for the group's consumeTimeoutMinute.
-    let pushes = scene.program.language != Language::Rust && scene.deployment.layout != Layout::BeforeJava;
-    let push = pushes.then(|| scene.consumer("push", "push", &[]));
-    let (simple, holder) = (scene.consumer("simple", "simple", &[]), scene.consumer("simple", "holder", &[]));
+    let uses_push_consumer = context.program.language != Language::Rust && context.deployment.layout != Layout::StandaloneWithJava;
+    let push = uses_push_consumer.then(|| context.consumer("push", "push", &[]));
+    let (simple, holder) = (context.consumer("simple", "simple", &[]), context.consumer("simple", "holder", &[]));
     producer.send("held", &[]);
-    let held = &holder.receive(1, FOR_LONG)[0];
-    progress.has_started();
-    let (received, is_over) = (&Mutex::new(HashSet::new()), &AtomicBool::new(false));
-    let mut answered = thread::scope(|scope| {
-        scope.spawn(move || consume(&simple, received, is_over));
-        let answered = produce(scene, &producer, progress);
-        eventually("all that was answered", || answered.is_subset(&received.lock().unwrap()).then_some(()));
-        is_over.store(true, SeqCst);
-        answered
+    let held = &holder.receive(1, LONG_INVISIBLE_SECS)[0];
+    progress.wait_for_all_started();
+    let (received, is_finished) = (&Mutex::new(HashSet::new()), &AtomicBool::new(false));
+    let mut acknowledged = thread::scope(|scope| {
+        scope.spawn(move || consume(&simple, received, is_finished));
+        let acknowledged = produce(context, &producer, progress);
+        eventually("all that was answered", || acknowledged.is_subset(&received.lock().unwrap()).then_some(()));
+        is_finished.store(true, SeqCst);
+        acknowledged
     });
-    eventually("an ack with a receipt from before", || holder.attempt("ack", &[("id", &held["id"])]).ok());
-    while let Some(push) = push.as_ref().filter(|_| !answered.is_empty()) {
-        answered.remove(&push.heard(1)[0]["id"]);
+    eventually("an ack with a receipt from before", || holder.try_run("ack", &[("id", &held["id"])]).ok());
+    while let Some(push) = push.as_ref().filter(|_| !acknowledged.is_empty()) {
+        acknowledged.remove(&push.await_callbacks(1)[0]["id"]);
     }
 }
 
 /// It sends nothing after the restart, by which the new Proxy could learn of it.
-fn a_producer_is_asked(scene: &Scene, progress: &Progress) {
-    let (producer, consumer) = (scene.producer("TRANSACTION"), scene.consumer("simple", "simple", &[]));
-    progress.has_started();
+fn a_producer_receives_check_backs(context: &ScenarioContext, progress: &Progress) {
+    let (producer, consumer) = (context.producer("TRANSACTION"), context.consumer("simple", "simple", &[]));
+    progress.wait_for_all_started();
     // The kill may come first.
-    eventually("a send", || producer.attempt("send", &[("body", "commit when asked"), ("transaction", "open")]).ok());
+    eventually("a send", || producer.try_run("send", &[("body", "commit when asked"), ("transaction", "open")]).ok());
     let restarted = progress.wait_for_restart();
-    let receive = || consumer.attempt("receive", &[("invisible", "10")]).ok()?.messages.try_recv().ok();
+    let receive = || consumer.try_run("receive", &[("invisible", "10")]).ok()?.messages.try_recv().ok();
     assert_eq!(&eventually("the committed message", receive)["body"], "commit when asked");
-    println!("{} is committed {:.1?} after the restart", scene.name, restarted.elapsed());
+    println!("{} is committed {:.1?} after the restart", context.name, restarted.elapsed());
 }
 
-fn a_subscriber_goes_on(scene: &Scene, progress: &Progress) {
-    let (producer, consumer) = (scene.wide_producer("LITE"), scene.subscriber("lite-push", "mine"));
-    progress.has_started();
+fn a_lite_subscriber_continues(context: &ScenarioContext, progress: &Progress) {
+    let (producer, consumer) = (context.multi_broker_producer("LITE"), context.lite_subscriber("lite-push", "mine"));
+    progress.wait_for_all_started();
     let restarted = progress.wait_for_restart();
-    eventually("a send", || producer.attempt("send", &[("body", "afterwards"), ("lite", "mine")]).ok());
-    assert_eq!(&consumer.heard(1)[0]["body"], "afterwards");
-    println!("{} goes on after {:.1?}", scene.name, restarted.elapsed());
+    eventually("a send", || producer.try_run("send", &[("body", "afterwards"), ("lite", "mine")]).ok());
+    assert_eq!(&consumer.await_callbacks(1)[0]["body"], "afterwards");
+    println!("{} goes on after {:.1?}", context.name, restarted.elapsed());
 }
 
 /// Returns the ids of the sends that were answered.
-fn produce(scene: &Scene, producer: &Client, progress: &Progress) -> HashSet<String> {
-    let (mut answered, mut afterwards, began) = (HashSet::new(), 0, Instant::now());
-    while afterwards < SENDS {
-        thread::sleep(PACE);
+fn produce(context: &ScenarioContext, producer: &Client, progress: &Progress) -> HashSet<String> {
+    let (mut acknowledged, mut sends_after_restart, started_at) = (HashSet::new(), 0, Instant::now());
+    while sends_after_restart < SENDS {
+        thread::sleep(SEND_INTERVAL);
         let restarted = progress.restarted.get();
-        let sent = producer.attempt("send", &[("body", "load")]).map(|done| done.fields);
-        assert!(began.elapsed() < DEADLINE, "{afterwards} sends after the restart, and last {sent:?}");
+        let sent = producer.try_run("send", &[("body", "load")]).map(|done| done.fields);
+        assert!(started_at.elapsed() < DEADLINE, "{sends_after_restart} sends after the restart, and last {sent:?}");
         let Ok(sent) = sent else { continue };
-        answered.insert(sent["id"].to_owned());
-        progress.loaded.fetch_add(usize::from(answered.len() == SENDS), SeqCst);
-        if let Some(restarted) = restarted.filter(|_| afterwards == 0) {
-            println!("{} sends again after {:.1?}", scene.name, restarted.elapsed());
+        acknowledged.insert(sent["id"].to_owned());
+        progress.loaded.fetch_add(usize::from(acknowledged.len() == SENDS), SeqCst);
+        if let Some(restarted) = restarted.filter(|_| sends_after_restart == 0) {
+            println!("{} sends again after {:.1?}", context.name, restarted.elapsed());
         }
-        afterwards += usize::from(restarted.is_some());
+        sends_after_restart += usize::from(restarted.is_some());
     }
-    answered
+    acknowledged
 }
 
-fn consume(consumer: &Client, received: &Mutex<HashSet<String>>, is_over: &AtomicBool) {
+fn consume(consumer: &Client, received: &Mutex<HashSet<String>>, is_finished: &AtomicBool) {
     eventually("the end of the load", || {
-        for message in consumer.attempt("receive", &[("invisible", "10")]).ok()?.messages.try_iter() {
+        for message in consumer.try_run("receive", &[("invisible", "10")]).ok()?.messages.try_iter() {
             received.lock().unwrap().insert(message["id"].to_owned());
             // What is not acknowledged comes again.
-            let _failed = consumer.attempt("ack", &[("id", &message["id"])]);
+            let _failed = consumer.try_run("ack", &[("id", &message["id"])]);
         }
-        is_over.load(SeqCst).then_some(())
+        is_finished.load(SeqCst).then_some(())
     });
 }

@@ -4,45 +4,45 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A producer is answered before its message is on disk.
-    AnswerBeforeFlush,
+    RespondBeforeFlush,
     /// A follower reports what is not on its disk.
     ReportBeforeFlush,
     /// Two links of one follower count as two replicas.
     CountLinks,
     /// A follower does not cut its log back.
-    SkipCut,
+    SkipTruncation,
     /// A report above what was sent is believed.
-    BelieveReports,
+    TrustInflatedReports,
     /// A disk says it has synced and has not.
     LyingDisk,
     /// A leader begins a life with the number of the one before.
     ReuseEpoch,
     /// A bit of a frame is turned on its way.
-    TurnBit,
+    FlipBit,
     /// The leader stops sending.
     SendNothingNew,
     /// An answer goes out twice.
-    AnswerTwice,
+    RespondTwice,
     /// Recovery stops before the last record, and its number is given again.
     StopRecoveryEarly,
     /// Retention deletes files of the log while what was made of them is only in memory.
-    CleanUnsettled,
+    DeleteBeforeCheckpoint,
     /// A master that joins its group leads without asking the others.
-    LeadUncompared,
+    SkipPreOnlineComparison,
     /// Followers are let in before such a master leads, and cut back to what it has.
-    LetInEarly,
+    AcceptFollowersEarly,
     /// What a follower gives up is not set aside.
-    ThrowAway,
+    SkipQuarantine,
     /// A follower refuses records with a CRC among their properties that is not theirs.
-    RefuseOddProperties,
+    RejectUnusualProperties,
     /// Recovery takes damage for the end of the log.
-    EndAtDamage,
+    TruncateAtCorruption,
     /// A delayed message waits for the wall clock alone.
     TrustWallClock,
     /// A copy whose log begins late does not ask where quiet queues end.
-    SkipLateCheck,
+    SkipQueueEndsQuery,
     /// Nobody looks whose folder it is.
-    OpenForeign,
+    OpenForeignStore,
     /// Every broker says at once that it is ready.
     ReadyAtOnce,
     /// A queue of which all messages have expired counts from 0.
@@ -51,31 +51,31 @@ pub enum Bug {
 
 impl Bug {
     /// Whether it is one of groups whose master joins them.
-    pub fn is_of_joining(self) -> bool {
-        matches!(self, Bug::LeadUncompared | Bug::LetInEarly)
+    pub fn needs_pre_online(self) -> bool {
+        matches!(self, Bug::SkipPreOnlineComparison | Bug::AcceptFollowersEarly)
     }
 
     pub const ALL: [Bug; 22] = [
-        Bug::AnswerBeforeFlush,
+        Bug::RespondBeforeFlush,
         Bug::ReportBeforeFlush,
         Bug::CountLinks,
-        Bug::SkipCut,
-        Bug::BelieveReports,
+        Bug::SkipTruncation,
+        Bug::TrustInflatedReports,
         Bug::LyingDisk,
         Bug::ReuseEpoch,
-        Bug::TurnBit,
+        Bug::FlipBit,
         Bug::SendNothingNew,
-        Bug::AnswerTwice,
+        Bug::RespondTwice,
         Bug::StopRecoveryEarly,
-        Bug::CleanUnsettled,
-        Bug::LeadUncompared,
-        Bug::LetInEarly,
-        Bug::ThrowAway,
-        Bug::RefuseOddProperties,
-        Bug::EndAtDamage,
+        Bug::DeleteBeforeCheckpoint,
+        Bug::SkipPreOnlineComparison,
+        Bug::AcceptFollowersEarly,
+        Bug::SkipQuarantine,
+        Bug::RejectUnusualProperties,
+        Bug::TruncateAtCorruption,
         Bug::TrustWallClock,
-        Bug::SkipLateCheck,
-        Bug::OpenForeign,
+        Bug::SkipQueueEndsQuery,
+        Bug::OpenForeignStore,
         Bug::ReadyAtOnce,
         Bug::CountFromZero,
     ];

@@ -9,10 +9,10 @@ use std::path::Path;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::store::{Patience, RunLimit};
+use mqcontainer::store::{ReadMode, ScanLimit};
 
-use crate::brokers::timers::broker::{BEGIN, Broker, TOPIC};
-use crate::disk::{Chance, Crash};
+use crate::brokers::timers::broker::{START_MILLIS, Broker, TOPIC};
+use crate::disk::{SimRng, Crash};
 
 /// 64 commit log files.
 const DISK_BYTES: usize = 2 << 20;
@@ -21,7 +21,7 @@ const SETTINGS: &str = "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckMax = 10
 const HEARTBEAT: &str = r#"{"clientID":"producer","producerDataSet":[{"groupName":"p"}]}"#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum MessageKind {
     /// Forced cleaning may delete it.
     Ordinary,
     Transaction,
@@ -34,7 +34,7 @@ enum Kind {
 struct World {
     broker: Broker,
     /// Accepted messages by body, each with the earliest time at which it may be delivered.
-    accepted: BTreeMap<String, (Kind, i64)>,
+    accepted: BTreeMap<String, (MessageKind, i64)>,
     sent: usize,
     /// Whether the producer answers checks with a commit.
     commits: bool,
@@ -44,7 +44,7 @@ impl World {
     fn new(seed: u64) -> World {
         let mut broker = Broker::new(seed, SETTINGS);
         broker.disk.set_size(DISK_BYTES);
-        broker.pass(0);
+        broker.advance(0);
         World { broker, accepted: BTreeMap::new(), sent: 0, commits: false }
     }
 
@@ -53,47 +53,47 @@ impl World {
     }
 
     /// Whether the broker has accepted the message.
-    fn send(&mut self, kind: Kind) -> bool {
+    fn send(&mut self, kind: MessageKind) -> bool {
         // Commits are answered first, so that the last response is that of this send.
-        self.broker.pass(0);
+        self.broker.advance(0);
         self.sent += 1;
         let body = format!("{:0>2500}", self.sent);
         let (topic, property, delay) = match kind {
-            Kind::Ordinary => ("ordinary", ("TAGS", "any".to_owned()), 0),
-            Kind::Transaction => (TOPIC, ("TRAN_MSG", "true".to_owned()), 0),
-            Kind::Timer(delay) => (TOPIC, ("TIMER_DELAY_MS", delay.to_string()), delay),
-            Kind::Delayed(level, delay) => (TOPIC, ("DELAY", level.to_string()), delay),
+            MessageKind::Ordinary => ("ordinary", ("TAGS", "any".to_owned()), 0),
+            MessageKind::Transaction => (TOPIC, ("TRAN_MSG", "true".to_owned()), 0),
+            MessageKind::Timer(delay) => (TOPIC, ("TIMER_DELAY_MS", delay.to_string()), delay),
+            MessageKind::Delayed(level, delay) => (TOPIC, ("DELAY", level.to_string()), delay),
         };
-        self.broker.post(topic, &body, &[(property.0, &property.1), ("PGROUP", "p")]);
-        let answer = self.broker.answer();
-        assert!(matches!(answer.code, response::SUCCESS | response::SERVICE_NOT_AVAILABLE), "{answer:?}");
-        if answer.code == response::SUCCESS && kind != Kind::Ordinary {
-            self.accepted.insert(body, (kind, self.broker.now.wall.0 - BEGIN + delay));
+        self.broker.push_message(topic, &body, &[(property.0, &property.1), ("PGROUP", "p")]);
+        let response = self.broker.last_response();
+        assert!(matches!(response.code, response::SUCCESS | response::SERVICE_NOT_AVAILABLE), "{response:?}");
+        if response.code == response::SUCCESS && kind != MessageKind::Ordinary {
+            self.accepted.insert(body, (kind, self.broker.now.wall.0 - START_MILLIS + delay));
         }
-        answer.code == response::SUCCESS
+        response.code == response::SUCCESS
     }
 
     /// Sends these kinds in turn until the disk is this full, or the broker refuses.
-    fn fill(&mut self, kinds: &[Kind], percent: usize) {
+    fn fill(&mut self, kinds: &[MessageKind], percent: usize) {
         let mut kinds = kinds.iter().cycle().take(DISK_BYTES / 2_500);
         while self.used_percent() < percent && kinds.next().is_some_and(|kind| self.send(*kind)) {}
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance_seconds(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.broker.hear(Command {
+            self.broker.push_command(Command {
                 code: request::HEART_BEAT,
                 body: HEARTBEAT.as_bytes().to_vec().into(),
                 ..Command::default()
             });
-            self.broker.pass(1_000);
+            self.broker.advance(1_000);
             if std::env::var_os("SIM_STORY").is_some() {
                 let (view, at) = (self.broker.view(), self.broker.now.steady.0 / 1_000);
-                let (log, expiring, used) = (view.log_range(), view.expiring(), self.used_percent());
+                let (log, expiring, used) = (view.log_range(), view.expiring_before(), self.used_percent());
                 println!(
                     "{at} s: {used} % used, log {log:?}, expiring {expiring:?}, {} missing, {} failed writes",
                     self.missing().len(),
-                    self.broker.disk.errors()
+                    self.broker.disk.error_count()
                 );
             }
             for check in std::mem::take(&mut self.broker.pushes).into_iter().filter(|_| self.commits) {
@@ -103,99 +103,99 @@ impl World {
                 {
                     commit.ext.set(name, value);
                 }
-                self.broker.hear(commit);
+                self.broker.push_command(commit);
             }
         }
     }
 
-    fn missing(&self) -> Vec<Kind> {
+    fn missing(&self) -> Vec<MessageKind> {
         let mut missing: BTreeMap<_, _> = self.accepted.iter().map(|(body, (kind, _))| (body, *kind)).collect();
-        self.broker.came.iter().for_each(|(body, _)| _ = missing.remove(body));
+        self.broker.delivered.iter().for_each(|(body, _)| _ = missing.remove(body));
         missing.into_values().collect()
     }
 
     /// Lets all pending work become due and checks the invariants.
     fn finish(mut self, name: &str) {
         self.commits = true;
-        self.pass(60);
+        self.advance_seconds(60);
         self.broker.crash(Crash::Process, 2 * HOUR);
         for _ in 0..90 {
             if self.missing().is_empty() {
                 break;
             }
-            self.pass(20);
+            self.advance_seconds(20);
         }
         let missing = self.missing();
         let (lost, all) = (missing.len(), self.accepted.len());
         assert!(missing.is_empty(), "{name}: {lost} of {all} are not delivered, such as {:?}", missing[0]);
         let mut deliveries = BTreeMap::new();
-        for (body, at) in &self.broker.came {
+        for (body, at) in &self.broker.delivered {
             let ((kind, due), count) = (self.accepted[body], deliveries.entry(body).or_insert(0));
             *count += 1;
             assert!(*at >= due, "{name}: {kind:?} is delivered at {at} instead of {due}");
-            assert!(*count == 1 || matches!(kind, Kind::Delayed(..)), "{name}: {kind:?} is delivered twice");
+            assert!(*count == 1 || matches!(kind, MessageKind::Delayed(..)), "{name}: {kind:?} is delivered twice");
         }
-        assert_eq!(self.broker.disk.errors(), 0, "{name}: the broker has used up its disk");
+        assert_eq!(self.broker.disk.error_count(), 0, "{name}: the broker has used up its disk");
     }
 }
 
 #[test]
-fn check_rounds_leave_room_for_retention() {
+fn transaction_checks_leave_space_for_retention() {
     let mut world = World::new(0);
-    world.fill(&[Kind::Transaction, Kind::Transaction, Kind::Ordinary], 82);
+    world.fill(&[MessageKind::Transaction, MessageKind::Transaction, MessageKind::Ordinary], 82);
     // The producer is away at first, so each round copies every half message.
-    world.pass(100);
+    world.advance_seconds(100);
     world.finish("transactions");
 }
 
 #[test]
-fn timers_that_are_due_together_leave_room_for_retention() {
+fn timers_that_are_due_together_leave_space_for_retention() {
     let mut world = World::new(0);
-    world.fill(&[Kind::Timer(5_000), Kind::Timer(5_000), Kind::Timer(HOUR)], 82);
+    world.fill(&[MessageKind::Timer(5_000), MessageKind::Timer(5_000), MessageKind::Timer(HOUR)], 82);
     world.finish("timers");
 }
 
 #[test]
 fn deliveries_of_one_delay_level_do_not_delete_another() {
     let mut world = World::new(0);
-    world.fill(&[Kind::Delayed(2, 5_000), Kind::Delayed(18, 2 * HOUR)], 82);
+    world.fill(&[MessageKind::Delayed(2, 5_000), MessageKind::Delayed(18, 2 * HOUR)], 82);
     world.finish("delay levels");
 }
 
 #[test]
 fn a_disk_that_holds_only_pending_work_refuses_sends_and_drains() {
-    for kind in [Kind::Transaction, Kind::Timer(HOUR), Kind::Delayed(17, HOUR)] {
+    for kind in [MessageKind::Transaction, MessageKind::Timer(HOUR), MessageKind::Delayed(17, HOUR)] {
         let mut world = World::new(0);
         world.fill(&[kind], 100);
         assert!((88..=91).contains(&world.used_percent()), "{kind:?}: {} %", world.used_percent());
-        world.pass(100);
+        world.advance_seconds(100);
         world.finish(&format!("{kind:?}"));
     }
 }
 
 fn run(seed: u64) {
-    let (mut chance, mut world) = (Chance::new(seed), World::new(seed));
+    let (mut rng, mut world) = (SimRng::new(seed), World::new(seed));
     let all = [
-        Kind::Ordinary,
-        Kind::Transaction,
-        Kind::Transaction,
-        Kind::Timer(20_000),
-        Kind::Timer(HOUR),
-        Kind::Delayed(3, 10_000),
-        Kind::Delayed(17, HOUR),
+        MessageKind::Ordinary,
+        MessageKind::Transaction,
+        MessageKind::Transaction,
+        MessageKind::Timer(20_000),
+        MessageKind::Timer(HOUR),
+        MessageKind::Delayed(3, 10_000),
+        MessageKind::Delayed(17, HOUR),
     ];
-    let any_kinds = |chance: &mut Chance| [(); 3].map(|()| all[chance.below(all.len() as u64) as usize]);
-    world.fill(&any_kinds(&mut chance), 75 + chance.below(15) as usize);
+    let random_kinds = |rng: &mut SimRng| [(); 3].map(|()| all[rng.below(all.len() as u64) as usize]);
+    world.fill(&random_kinds(&mut rng), 75 + rng.below(15) as usize);
     for _ in 0..20 {
-        match chance.below(6) {
-            0 => world.fill(&any_kinds(&mut chance), world.used_percent() + 5),
-            1 => world.commits = chance.percent(50),
+        match rng.below(6) {
+            0 => world.fill(&random_kinds(&mut rng), world.used_percent() + 5),
+            1 => world.commits = rng.percent(50),
             2 => {
                 world.broker.now = world.broker.now.plus(1_000);
-                (0..chance.below(8)).for_each(|_| world.broker.turn());
-                world.broker.crash(if chance.percent(50) { Crash::Power } else { Crash::Process }, 0);
+                (0..rng.below(8)).for_each(|_| world.broker.turn());
+                world.broker.crash(if rng.percent(50) { Crash::Power } else { Crash::Process }, 0);
             }
-            _ => world.pass(1 + chance.below(30)),
+            _ => world.advance_seconds(1 + rng.below(30)),
         }
     }
     world.finish(&format!("seed {seed}"));
@@ -203,9 +203,9 @@ fn run(seed: u64) {
 
 #[test]
 fn pending_work_survives_a_nearly_full_disk() {
-    let number = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
-    let from = number("SIM_FROM").unwrap_or(0);
-    number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1).for_each(run);
+    let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse::<u64>().ok());
+    let from = env_number("SIM_FROM").unwrap_or(0);
+    env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1).for_each(run);
 }
 
 /// The broker crashes several times between copying delayed messages forward and saving their offsets.
@@ -220,9 +220,9 @@ fn a_disk_with_only_its_headroom_left_drains() {
     [100_133, 100_328, 100_340, 100_341].into_iter().for_each(run);
 }
 
-fn readable(broker: &Broker, topic: &str) -> usize {
-    let all = RunLimit { messages: usize::MAX, bytes: usize::MAX };
-    let run = broker.view().read_run(topic, QueueId(0), QueueOffset(0), all, Patience::MayBlock).unwrap();
+fn readable_count(broker: &Broker, topic: &str) -> usize {
+    let all = ScanLimit { messages: usize::MAX, bytes: usize::MAX };
+    let run = broker.view().scan_queue(topic, QueueId(0), QueueOffset(0), all, ReadMode::Blocking).unwrap();
     run.entries.iter().filter(|entry| entry.record.is_some()).count()
 }
 
@@ -233,31 +233,31 @@ fn a_killed_broker_starts_and_serves_reads_without_a_free_byte_or_inode() {
         for lacks_inodes in [false, true] {
             let mut broker = Broker::new(0, &format!("{SETTINGS}\n{SPARSE_INDEX}\ncleanFileForciblyEnable = false"));
             broker.send("indexed", &[]);
-            broker.pass(70_000);
+            broker.advance(70_000);
             // Several files, each with an unwritten end, that no checkpoint covers.
             (0..20).for_each(|number| assert_eq!(broker.send(&format!("{number:0>3000}"), &[]).code, 0));
             // Another program takes whatever becomes free, so only the first start has the reserve.
             for start in 0..3 {
                 if start > 0 {
-                    broker.disk.lose(Path::new("/b/reserve"));
+                    broker.disk.delete_durably(Path::new("/b/reserve"));
                 }
                 match lacks_inodes {
                     true => broker.disk.limit_inodes(Some(0)),
                     false => broker.disk.set_size(broker.disk.used_bytes()),
                 }
                 broker.crash(crash, 0);
-                broker.pass(2_000);
-                assert_eq!(readable(&broker, TOPIC), 21, "{crash:?}, lacks inodes: {lacks_inodes}");
+                broker.advance(2_000);
+                assert_eq!(readable_count(&broker, TOPIC), 21, "{crash:?}, lacks inodes: {lacks_inodes}");
             }
             let refused = broker.send("refused", &[]);
             assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE, "{refused:?}");
 
             broker.disk.limit_inodes(None);
             broker.disk.set_size(1 << 30);
-            broker.pass(11_000);
+            broker.advance(11_000);
             assert_eq!(broker.send("accepted", &[]).code, 0);
             broker.crash(Crash::Power, 0);
-            assert_eq!(readable(&broker, TOPIC), 22);
+            assert_eq!(readable_count(&broker, TOPIC), 22);
         }
     }
 }
@@ -269,27 +269,27 @@ fn sends_that_need_a_new_queue_are_refused_before_inodes_run_out() {
         let topic = [("topic", "chat"), ("readQueueNums", "1"), ("writeQueueNums", "1"), ("perm", "6")];
         let kind =
             [("defaultTopic", "TBW102"), ("topicFilterType", "SINGLE_TAG"), ("attributes", "+message.type=LITE")];
-        assert_eq!(broker.ask(request::UPDATE_AND_CREATE_TOPIC, &[&topic[..], &kind].concat()).code, 0);
+        assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &[&topic[..], &kind].concat()).code, 0);
         broker.disk.limit_inodes(Some(300));
-        broker.pass(10_000);
+        broker.advance(10_000);
         let send = |broker: &mut Broker, number: usize| {
             let name = format!("user-{number}");
             match is_lite {
-                true => broker.post("chat", "m", &[("__LITE_TOPIC", &name)]),
-                false => broker.post(&name, "m", &[]),
+                true => broker.push_message("chat", "m", &[("__LITE_TOPIC", &name)]),
+                false => broker.push_message(&name, "m", &[]),
             }
-            broker.answer()
+            broker.last_response()
         };
         let refused: Vec<_> = (0..150).map(|number| send(&mut broker, number)).filter(|sent| sent.code != 0).collect();
         assert!((60..80).contains(&refused.len()), "three inodes for each queue: {} refused", refused.len());
         assert_eq!(refused[0].code, response::SERVICE_NOT_AVAILABLE);
         assert!(refused[0].remark.as_ref().is_some_and(|remark| remark.contains("inodes")), "{:?}", refused[0]);
 
-        broker.pass(70_000);
+        broker.advance(70_000);
         assert_eq!(send(&mut broker, 0).code, 0, "an existing queue takes messages");
-        assert_eq!(broker.disk.errors(), 0);
+        assert_eq!(broker.disk.error_count(), 0);
         broker.disk.limit_inodes(None);
-        broker.pass(10_000);
+        broker.advance(10_000);
         assert_eq!(send(&mut broker, 149).code, 0, "a file system without an inode count sets no limit");
     }
 }

@@ -1,7 +1,7 @@
 //! Ranges of seeds, seeds that once failed, and planted bugs.
 
 use crate::brokers::bugs::Bug;
-use crate::brokers::world::{self, Beginning, Coverage};
+use crate::brokers::world::{self, StartupMode, Coverage};
 
 /// Seeds of an ordinary run.
 const SEEDS: u64 = 300;
@@ -13,7 +13,7 @@ const VIOLATIONS_MAX: usize = 20;
 const BUG_SEEDS: u64 = 100;
 
 /// What does harm in few worlds is looked for from the first of them on.
-const KNOWN_FROM: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipCut, 591), (Bug::CountFromZero, 342)];
+const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipTruncation, 591), (Bug::CountFromZero, 342)];
 
 /// Seeds that once failed, each for a mistake that is mended: 3, a leader that had lost everything and a follower without an
 /// epoch in common with it; 28, bytes of a failed sync that a restarted broker took for safe; 176, a check that looked at what
@@ -24,40 +24,40 @@ const KNOWN_FROM: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipCut, 591)
 /// deleted it; 13613, a number that no file has a place for, believed because no other message of its queue was there. 36487, ends of queues
 /// that one slave had told, kept for the log of another; 41012, a failed sync of which only the job heard that makes the next file.
 /// 46394, files of queues that were gone behind a checkpoint without a sum.
-const ONCE_FAILED: [(u64, Beginning); 15] = [
-    (3, Beginning::AtOnce),
-    (28, Beginning::AtOnce),
-    (176, Beginning::AtOnce),
-    (1399, Beginning::AtOnce),
-    (205, Beginning::Joining),
-    (649, Beginning::Joining),
-    (1409, Beginning::Drawn),
-    (38, Beginning::Drawn),
-    (58, Beginning::Drawn),
-    (91, Beginning::Drawn),
-    (3402, Beginning::Drawn),
-    (13_613, Beginning::Drawn),
-    (36_487, Beginning::Drawn),
-    (41_012, Beginning::Drawn),
-    (46_394, Beginning::Drawn),
+const REGRESSION_SEEDS: [(u64, StartupMode); 15] = [
+    (3, StartupMode::Immediate),
+    (28, StartupMode::Immediate),
+    (176, StartupMode::Immediate),
+    (1399, StartupMode::Immediate),
+    (205, StartupMode::PreOnline),
+    (649, StartupMode::PreOnline),
+    (1409, StartupMode::FromSeed),
+    (38, StartupMode::FromSeed),
+    (58, StartupMode::FromSeed),
+    (91, StartupMode::FromSeed),
+    (3402, StartupMode::FromSeed),
+    (13_613, StartupMode::FromSeed),
+    (36_487, StartupMode::FromSeed),
+    (41_012, StartupMode::FromSeed),
+    (46_394, StartupMode::FromSeed),
 ];
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// Every seed joins with `SIM_JOINS=1`, none with `SIM_JOINS=0`.
-fn beginning() -> Beginning {
-    match number("SIM_JOINS") {
-        None => Beginning::Drawn,
-        Some(0) => Beginning::AtOnce,
-        Some(_) => Beginning::Joining,
+fn startup_mode() -> StartupMode {
+    match env_number("SIM_JOINS") {
+        None => StartupMode::FromSeed,
+        Some(0) => StartupMode::Immediate,
+        Some(_) => StartupMode::PreOnline,
     }
 }
 
 /// One seed; a panic is a violation too.
-fn check(seed: u64, beginning: Beginning, bug: Option<Bug>) -> Result<Coverage, String> {
-    let outcome = std::panic::catch_unwind(|| world::run(seed, beginning, bug));
+fn run_seed(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
+    let outcome = std::panic::catch_unwind(|| world::run(seed, startup_mode, bug));
     outcome.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
@@ -66,17 +66,17 @@ fn check(seed: u64, beginning: Beginning, bug: Option<Bug>) -> Result<Coverage, 
 
 #[test]
 fn seeds() {
-    let range = match number("SIM_SEED") {
+    let range = match env_number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
         None => {
-            let from = number("SIM_FROM").unwrap_or(0);
-            from..from + number("SIM_SEEDS").unwrap_or(SEEDS)
+            let from = env_number("SIM_FROM").unwrap_or(0);
+            from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS)
         }
     };
     let (mut all, mut violations) = (Coverage::default(), Vec::new());
     let count = range.end - range.start;
     for seed in range {
-        match check(seed, beginning(), None) {
+        match run_seed(seed, startup_mode(), None) {
             Ok(coverage) => all.add(coverage),
             Err(violation) => violations.push(format!("seed {seed}: {violation}")),
         }
@@ -91,26 +91,26 @@ fn seeds() {
     );
     println!("{count} seeds clean: {all:?}");
     if count >= SEEDS {
-        all.check_nothing_is_missing();
+        all.assert_complete();
     }
 }
 
 #[test]
-fn seeds_that_once_failed() {
-    for (seed, beginning) in ONCE_FAILED {
-        let outcome = check(seed, beginning, None);
+fn regression_seeds() {
+    for (seed, startup_mode) in REGRESSION_SEEDS {
+        let outcome = run_seed(seed, startup_mode, None);
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
 }
 
 #[test]
-fn planted_bugs_are_caught() {
+fn injected_bugs_are_caught() {
     let wanted = std::env::var("SIM_BUG").ok();
     for bug in Bug::ALL.into_iter().filter(|bug| wanted.as_ref().is_none_or(|wanted| format!("{bug:?}") == *wanted)) {
-        let known = KNOWN_FROM.iter().find(|(known, _)| *known == bug).map_or(0, |(_, seed)| *seed);
-        let (from, count) = (number("SIM_FROM").unwrap_or(known), number("SIM_SEEDS").unwrap_or(BUG_SEEDS));
+        let known = FIRST_EXPOSING_SEEDS.iter().find(|(known, _)| *known == bug).map_or(0, |(_, seed)| *seed);
+        let (from, count) = (env_number("SIM_FROM").unwrap_or(known), env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS));
         let caught = (from..from + count)
-            .find_map(|seed| check(seed, Beginning::Drawn, Some(bug)).err().map(|violation| (seed, violation)));
+            .find_map(|seed| run_seed(seed, StartupMode::FromSeed, Some(bug)).err().map(|violation| (seed, violation)));
         match caught {
             Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
             None => panic!("{bug:?} is not caught within {count} seeds"),

@@ -7,17 +7,17 @@ use mqcontainer::broker::Upstream;
 use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{Before, Host, Writing};
+use mqcontainer::broker::engine::machine::{PrePersistHook, Host, LogWrite};
 use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer::store::{Job, Patience, ReadError, View};
+use mqcontainer::store::{Job, ReadMode, ReadError, View};
 
 use crate::brokers::member::member_at;
 
 /// What a file holds.
 #[derive(Clone, Copy)]
-pub enum Kind {
+pub enum FileKind {
     Table(ConfigFile),
     Epochs,
     Slaves,
@@ -25,10 +25,10 @@ pub enum Kind {
 
 /// A file that the I/O pool is to write.
 pub struct FileWrite {
-    pub kind: Kind,
+    pub kind: FileKind,
     pub content: Vec<u8>,
     /// What must be on disk before.
-    pub before: Option<Before>,
+    pub before: Option<PrePersistHook>,
 }
 
 /// A request to another member; to the one whose log is copied when none is named.
@@ -45,12 +45,12 @@ pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
     struct Search(OffsetSearch);
 
     impl Scan for Search {
-        fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-            let offsets = mqcontainer::broker::offsets_of_time(view, &self.0, patience)?;
+        fn read(&self, view: &View, patience: ReadMode) -> Result<Event, ReadError> {
+            let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, patience)?;
             Ok(Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Ok(offsets) })
         }
 
-        fn failed(&self, reason: String) -> Event {
+        fn failure_event(&self, reason: String) -> Event {
             Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Err(reason) }
         }
     }
@@ -58,7 +58,7 @@ pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
 }
 
 /// All that a turn leaves to the world.
-pub struct Wishes {
+pub struct TurnEffects {
     view: View,
     pub replies: Vec<(RequestId, Command)>,
     /// Requests to clients, such as transaction checks.
@@ -67,71 +67,71 @@ pub struct Wishes {
     pub files: Vec<FileWrite>,
     pub calls: Vec<Call>,
     /// Delay levels that want to be read, from where on.
-    pub reads: Vec<(usize, QueueOffset)>,
+    pub delayed_reads: Vec<(usize, QueueOffset)>,
     pub scans: Vec<Arc<dyn Scan>>,
     /// What other masters are to store.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
-    pub follows: Option<Upstream>,
+    pub new_upstream: Option<Upstream>,
     /// Parts of the log with messages that this broker has numbered.
     pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
 }
 
-impl Wishes {
+impl TurnEffects {
     /// None yet; the view is that of the broker's store.
-    pub fn new(view: View) -> Wishes {
-        Wishes {
+    pub fn new(view: View) -> TurnEffects {
+        TurnEffects {
             view,
             replies: Vec::new(),
             pushes: Vec::new(),
             jobs: Vec::new(),
             files: Vec::new(),
             calls: Vec::new(),
-            reads: Vec::new(),
+            delayed_reads: Vec::new(),
             scans: Vec::new(),
             escapes: Vec::new(),
-            follows: None,
+            new_upstream: None,
             appended: Vec::new(),
         }
     }
 }
 
-impl Host for Wishes {
-    fn write<T>(&mut self, writing: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
+impl Host for TurnEffects {
+    fn write<T>(&mut self, writing: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         let end = |view: &View| view.log_range().1;
         let from = end(&self.view);
         let result = work();
-        if matches!(writing, Writing::Messages { .. }) {
+        if matches!(writing, LogWrite::Messages { .. }) {
             self.appended.push((from, end(&self.view)));
         }
         (result, Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<Before>) {
-        self.files.push(FileWrite { kind: Kind::Table(file), content, before });
+    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+        self.files.push(FileWrite { kind: FileKind::Table(file), content, before });
     }
 
-    fn run(&mut self, job: Job) {
+    fn submit_job(&mut self, job: Job) {
         self.jobs.push(job);
     }
 
-    fn act(&mut self, _: &Core, action: Action) {
+    fn execute(&mut self, _: &Core, action: Action) {
         let file = |kind, content: String| FileWrite { kind, content: content.into_bytes(), before: None };
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
-            Action::Push { command, .. } => self.pushes.push(command),
-            Action::SaveEpochs { content } => self.files.push(file(Kind::Epochs, content)),
-            Action::SaveSlaves { content } => self.files.push(file(Kind::Slaves, content)),
+            Action::NotifyClient { command, .. } => self.pushes.push(command),
+            Action::SaveEpochs { content } => self.files.push(file(FileKind::Epochs, content)),
+            Action::SaveSlaves { content } => self.files.push(file(FileKind::Slaves, content)),
             Action::CallMember { address, command, timeout_millis, then } => {
                 self.calls.push(Call { to: member_at(&address), command, timeout_millis, then });
             }
-            Action::AskSource { command, then } => {
+            Action::CallUpstream { command, then } => {
                 self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
             }
-            Action::ReadDelayed { level, from } => self.reads.push((level, from)),
+            Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
             Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
-            Action::Follow(upstream) => self.follows = Some(upstream),
+            Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
             // Nobody pulls here, and nobody looks at what NameServers are told.
             _ => {}
         }

@@ -9,27 +9,27 @@ use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, Q
 use mqcontainer::protocol::raft::{MemberId, Membership, Message, Term};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::quorum::epoch_log::EpochLog;
-use mqcontainer::quorum::{self, Effect, Extent, ReplicatedLog};
+use mqcontainer::quorum::{self, Effect, LogExtent, ReplicatedLog};
 use mqcontainer::raft::{self, Event, HardState, Raft};
-use mqcontainer::replication::epochs::{Birth, Epochs};
-use mqcontainer::store::{Append, Commits, NewMessage, Options, Patience, Progress, Store};
+use mqcontainer::replication::epochs::{EpochSeed, Epochs};
+use mqcontainer::store::{Append, CommitOffsetSource, NewMessage, Options, ReadMode, Progress, Store};
 
 use crate::support;
 
 /// Entries are messages of this topic.
 const TOPIC: &str = "SUM";
 /// Bytes that are copied in one step.
-const COPIED_MAX: usize = 4_096;
+const REPLICATION_BYTES_MAX: usize = 4_096;
 
 pub struct Member {
-    me: MemberId,
+    id: MemberId,
     root: PathBuf,
     log: ReplicatedLog,
     store: Store,
     disk: Arc<dyn Disk>,
     now: Now,
     effects: Vec<Effect>,
-    follows: Option<(Term, MemberId)>,
+    following: Option<(Term, MemberId)>,
     was_elected: bool,
     pub sum: i64,
 }
@@ -39,31 +39,31 @@ impl Member {
     pub fn open(root: &Path, id: usize, now: i64) -> Member {
         std::fs::create_dir_all(root).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let now = at(now);
-        let hard = std::fs::read_to_string(root.join("promises")).ok();
-        let commits = if hard.is_some() { Commits::InCheckpoint } else { Commits::Unknown };
+        let now = time_at(now);
+        let hard_state = std::fs::read_to_string(root.join("promises")).ok();
+        let commits = if hard_state.is_some() { CommitOffsetSource::InCheckpoint } else { CommitOffsetSource::Unknown };
         let options = Options { commits: Some(commits), ..support::store::options(root, "").unwrap() };
         let mut store = Store::open(options, Arc::clone(&disk), now, &Progress::default()).unwrap();
         store.follow_master();
-        let me = MemberId(u32::try_from(id).unwrap());
-        let hard = match hard {
+        let member_id = MemberId(u32::try_from(id).unwrap());
+        let hard_state = match hard_state {
             Some(text) => HardState::from_file(&text).unwrap(),
-            None => HardState { membership: Membership::first((0..3).map(MemberId)), ..HardState::default() },
+            None => HardState { membership: Membership::initial((0..3).map(MemberId)), ..HardState::default() },
         };
         let epochs = std::fs::read_to_string(root.join("epochs"))
             .map_or_else(|_| Epochs::default(), |text| Epochs::from_file(&text).unwrap());
-        let raft = Raft::new(raft::Options::default(), me, hard, store.committed(), now.steady, id as u64 + 7);
-        let mut log = ReplicatedLog::new(EpochLog::new(epochs, Birth::default()));
-        log.member = Some(quorum::Member::new(raft, me, "sum", now.steady));
+        let raft = Raft::new(raft::Options::default(), member_id, hard_state, store.committed(), now.steady, id as u64 + 7);
+        let mut log = ReplicatedLog::new(EpochLog::new(epochs, EpochSeed::default()));
+        log.member = Some(quorum::Member::new(raft, member_id, "sum", now.steady));
         let mut member = Member {
-            me,
+            id: member_id,
             root: root.to_owned(),
             log,
             store,
             disk,
             now,
             effects: Vec::new(),
-            follows: None,
+            following: None,
             was_elected: false,
             sum: 0,
         };
@@ -72,71 +72,71 @@ impl Member {
         member
     }
 
-    pub fn leads(&self) -> bool {
-        self.log.member.as_ref().is_some_and(quorum::Member::is_sure_to_lead)
+    pub fn is_leader(&self) -> bool {
+        self.log.member.as_ref().is_some_and(quorum::Member::has_leader_lease)
     }
 
     pub fn leader(&self) -> Option<MemberId> {
-        self.follows.map(|(_, leader)| leader)
+        self.following.map(|(_, leader)| leader)
     }
 
     /// Another member says something.
-    pub fn hear(&mut self, from: MemberId, message: Message) {
-        self.tell(Event::Message { from, message });
+    pub fn receive(&mut self, from: MemberId, message: Message) {
+        self.handle_event(Event::Message { from, message });
     }
 
-    fn tell(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let extent = self.extent();
-        self.log.hear(extent, event, &mut self.effects);
+        self.log.handle_event(extent, event, &mut self.effects);
     }
 
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> LogExtent {
         let end = self.store.written();
-        Extent { end, durable: end, has_room: true }
+        LogExtent { end, durable: end, has_disk_space: true }
     }
 
     /// What follows from all that it has heard and from the time; returns what it says.
     pub fn turn(&mut self, now: i64) -> Vec<(MemberId, Message)> {
-        self.now = at(now);
-        self.log.elapse(self.now.steady);
+        self.now = time_at(now);
+        self.log.set_time(self.now.steady);
         let extent = self.extent();
-        self.log.upkeep(extent, &mut self.effects);
-        let mut said = Vec::new();
+        self.log.tick(extent, &mut self.effects);
+        let mut outbox = Vec::new();
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
-                self.obey(effect, &mut said);
+                self.apply_effect(effect, &mut outbox);
             }
         }
         if self.was_elected && self.store.lead() {
             self.was_elected = false;
-            self.log.led(self.store.written());
+            self.log.on_promoted(self.store.written());
             self.save_epochs();
         }
         for job in self.store.jobs(self.now) {
             let done = job.run(&*self.disk);
             self.store.complete(done, self.now.wall);
         }
-        let before = self.counted();
-        self.store.follow(&mut Vec::new());
+        let before = self.committed_count();
+        self.store.reput(&mut Vec::new());
         self.apply(before);
-        said
+        outbox
     }
 
-    fn obey(&mut self, effect: Effect, said: &mut Vec<(MemberId, Message)>) {
+    fn apply_effect(&mut self, effect: Effect, outbox: &mut Vec<(MemberId, Message)>) {
         match effect {
-            Effect::Save { hard } => {
-                std::fs::write(self.root.join("promises"), hard.to_file()).unwrap();
-                self.tell(Event::Saved { hard });
+            Effect::Save { hard_state } => {
+                std::fs::write(self.root.join("promises"), hard_state.to_file()).unwrap();
+                self.handle_event(Event::Saved { hard_state });
             }
-            Effect::Send { to, message } => said.push((to, message)),
+            Effect::Send { to, message } => outbox.push((to, message)),
             Effect::Commit { end } => self.store.commit(end),
             Effect::StepsDown { .. } => self.store.follow_master(),
-            Effect::Elected { .. } => (self.was_elected, self.follows) = (true, None),
-            Effect::Follows { term, leader } => self.follows = leader.map(|leader| (term, leader)),
+            Effect::Elected { .. } => (self.was_elected, self.following) = (true, None),
+            Effect::Follows { term, leader } => self.following = leader.map(|leader| (term, leader)),
             Effect::Mark { term, text } => {
                 let end = self.append("MARKS", text);
                 let extent = self.extent();
-                self.log.marked(extent, term, Ok(end), &mut self.effects);
+                self.log.on_marker_appended(extent, term, Ok(end), &mut self.effects);
             }
             Effect::Leads { .. } | Effect::Members { .. } => {}
             Effect::Fail { reason } => panic!("{reason}"),
@@ -146,7 +146,7 @@ impl Member {
     fn save_epochs(&mut self) {
         if let Some(text) = self.log.epoch_log.take_unsaved(self.now.steady) {
             std::fs::write(self.root.join("epochs"), text).unwrap();
-            self.log.epoch_log.written(self.now.steady, true);
+            self.log.epoch_log.on_write_finished(self.now.steady, true);
         }
     }
 
@@ -163,52 +163,52 @@ impl Member {
     }
 
     /// What links do: the log becomes that of the leader, as far as both are in one term.
-    pub fn copy(&mut self, leader: &mut Member) {
-        let Some((term, _)) = self.follows else { return };
+    pub fn replicate_from(&mut self, leader: &mut Member) {
+        let Some((term, _)) = self.following else { return };
         let is_linked = |member: &Option<quorum::Member>| member.as_ref().is_some_and(|member| member.term() == term);
-        let lets_in = leader.log.member.as_ref().is_some_and(quorum::Member::lets_followers_in);
-        if !is_linked(&leader.log.member) || !lets_in {
+        let accepts_followers = leader.log.member.as_ref().is_some_and(quorum::Member::accepts_followers);
+        if !is_linked(&leader.log.member) || !accepts_followers {
             return;
         }
-        let (own, theirs) = (self.store.written(), leader.store.written());
+        let (own_end, leader_end) = (self.store.written(), leader.store.written());
         if self.log.epoch_log.epochs() != leader.log.epoch_log.epochs() {
-            let (epochs, other) = (self.log.epoch_log.epochs(), leader.log.epoch_log.epochs());
-            let agreement = if own.0 == 0 { Some(own) } else { epochs.agreement_with_elected(own, other, theirs) };
-            let agreement = agreement.expect("members of one group have something in common");
-            if agreement < own {
+            let (epochs, leader_epochs) = (self.log.epoch_log.epochs(), leader.log.epoch_log.epochs());
+            let common_end = if own_end.0 == 0 { Some(own_end) } else { epochs.consistent_point_with_elected(own_end, leader_epochs, leader_end) };
+            let common_end = common_end.expect("members of one group have something in common");
+            if common_end < own_end {
                 // A job does it; the next step looks again.
-                return self.store.cut_back(agreement).unwrap();
+                return self.store.truncate(common_end).unwrap();
             }
-            self.log.epoch_log.adopt(Epochs::clone(other));
+            self.log.epoch_log.adopt(Epochs::clone(leader_epochs));
             self.save_epochs();
-            self.tell(Event::Following { term, end: theirs });
-            leader.tell(Event::Linked { member: self.me, term });
+            self.handle_event(Event::Following { term, end: leader_end });
+            leader.handle_event(Event::LinkOpened { member: self.id, term });
         }
-        if let Some(bytes) = leader.store.view().log_bytes(own, COPIED_MAX, Patience::MayBlock).unwrap() {
-            self.store.append_raw(own, bytes, self.now.wall).unwrap();
+        if let Some(bytes) = leader.store.view().log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap() {
+            self.store.append_raw(own_end, bytes, self.now.wall).unwrap();
         }
         let end = self.store.written();
-        self.tell(Event::Matched { member: self.me, term, end });
-        leader.tell(Event::Matched { member: self.me, term, end });
+        self.handle_event(Event::Matched { member: self.id, term, end });
+        leader.handle_event(Event::Matched { member: self.id, term, end });
     }
 
     /// Entries that are committed and shown.
-    fn counted(&self) -> i64 {
+    fn committed_count(&self) -> i64 {
         self.store.view().queue_range(TOPIC, QueueId(0)).max.0
     }
 
     /// The state machine: entries from that number on are added.
     fn apply(&mut self, from: i64) {
         let view = self.store.view();
-        for number in from..self.counted() {
-            let unit = view.queue_unit(TOPIC, QueueId(0), QueueOffset(number), Patience::MayBlock).unwrap().unwrap();
-            let record = view.record_at(unit.physical, Patience::MayBlock).unwrap().unwrap();
+        for offset in from..self.committed_count() {
+            let unit = view.queue_unit(TOPIC, QueueId(0), QueueOffset(offset), ReadMode::Blocking).unwrap().unwrap();
+            let record = view.record_at(unit.physical, ReadMode::Blocking).unwrap().unwrap();
             let entry = RecordView::parse(&record, BodyCrc::Check).unwrap();
             self.sum += std::str::from_utf8(entry.body).unwrap().parse::<i64>().unwrap();
         }
     }
 }
 
-fn at(millis: i64) -> Now {
+fn time_at(millis: i64) -> Now {
     Now { wall: Millis(1_700_000_000_000 + millis), steady: Moment(millis) }
 }

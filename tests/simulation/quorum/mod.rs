@@ -16,53 +16,53 @@ const STEP_MILLIS: i64 = 10;
 /// Three members, and what they say to each other.
 struct Group {
     members: Vec<Option<Member>>,
-    said: Vec<(usize, MemberId, Message)>,
+    in_flight: Vec<(usize, MemberId, Message)>,
     now: i64,
 }
 
 impl Group {
-    fn begin(root: &std::path::Path) -> Group {
+    fn start(root: &std::path::Path) -> Group {
         let members = (0..3).map(|id| Some(Member::open(&root.join(id.to_string()), id, 0))).collect();
-        Group { members, said: Vec::new(), now: 0 }
+        Group { members, in_flight: Vec::new(), now: 0 }
     }
 
     /// Everybody hears what was said to it, does what follows, and copies from its leader.
     fn step(&mut self) {
         self.now += STEP_MILLIS;
-        let said = std::mem::take(&mut self.said);
-        for (from, to, message) in said {
+        let in_flight = std::mem::take(&mut self.in_flight);
+        for (from, to, message) in in_flight {
             if let Some(member) = self.members.get_mut(to.0 as usize).and_then(Option::as_mut) {
-                member.hear(MemberId(u32::try_from(from).unwrap()), message);
+                member.receive(MemberId(u32::try_from(from).unwrap()), message);
             }
         }
         for (id, member) in self.members.iter_mut().enumerate() {
             if let Some(member) = member {
                 let messages = member.turn(self.now);
-                self.said.extend(messages.into_iter().map(|(to, message)| (id, to, message)));
+                self.in_flight.extend(messages.into_iter().map(|(to, message)| (id, to, message)));
             }
         }
         for follower in 0..self.members.len() {
             let Some(leader) = self.members[follower].as_ref().and_then(Member::leader) else { continue };
             let Some(mut member) = self.members[follower].take() else { continue };
             if let Some(leader) = self.members[leader.0 as usize].as_mut() {
-                member.copy(leader);
+                member.replicate_from(leader);
             }
             self.members[follower] = Some(member);
         }
     }
 
-    fn until(&mut self, what: &str, is_so: impl Fn(&Group) -> bool) {
+    fn run_until(&mut self, description: &str, condition: impl Fn(&Group) -> bool) {
         for _ in 0..2_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.step();
         }
-        panic!("not within 20 s: {what}");
+        panic!("not within 20 s: {description}");
     }
 
     fn leader(&self) -> Option<usize> {
-        self.members.iter().position(|member| member.as_ref().is_some_and(Member::leads))
+        self.members.iter().position(|member| member.as_ref().is_some_and(Member::is_leader))
     }
 
     fn add(&mut self, number: i64) {
@@ -76,22 +76,22 @@ impl Group {
 }
 
 #[test]
-fn a_sum_survives_its_leader() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut group = Group::begin(folder.path());
-    group.until("somebody leads", |group| group.leader().is_some());
+fn replicated_sum_survives_leader_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut group = Group::start(dir.path());
+    group.run_until("somebody leads", |group| group.leader().is_some());
     (1..=10).for_each(|number| group.add(number));
-    group.until("all have the sum", |group| group.sums() == [55; 3]);
+    group.run_until("all have the sum", |group| group.sums() == [55; 3]);
 
     // What nobody else has may be lost, and what was committed is not.
     let first = group.leader().unwrap();
     group.add(1_000);
     group.members[first] = None;
-    group.until("another one leads", |group| group.leader().is_some());
+    group.run_until("another one leads", |group| group.leader().is_some());
     group.add(5);
-    group.until("both have the sum", |group| group.sums() == [60; 2]);
+    group.run_until("both have the sum", |group| group.sums() == [60; 2]);
 
     // It comes back with an entry too many, and gives it up.
-    group.members[first] = Some(Member::open(&folder.path().join(first.to_string()), first, group.now));
-    group.until("all have the sum again", |group| group.sums() == [60; 3]);
+    group.members[first] = Some(Member::open(&dir.path().join(first.to_string()), first, group.now));
+    group.run_until("all have the sum again", |group| group.sums() == [60; 3]);
 }

@@ -46,22 +46,22 @@ pub const NAMES: [&str; 35] = [
 ];
 
 impl Coverage {
-    pub fn met(&mut self, name: &'static str) {
-        self.met_times(name, 1);
+    pub fn hit(&mut self, name: &'static str) {
+        self.hit_times(name, 1);
     }
 
-    pub fn met_times(&mut self, name: &'static str, times: u64) {
+    pub fn hit_times(&mut self, name: &'static str, times: u64) {
         debug_assert!(NAMES.contains(&name), "{name} is not listed");
         *self.0.entry(name).or_default() += times;
     }
 
-    pub fn add(&mut self, other: &Coverage) {
+    pub fn merge(&mut self, other: &Coverage) {
         for (name, count) in &other.0 {
             *self.0.entry(name).or_default() += count;
         }
     }
 
-    pub fn check_nothing_is_missing(&self) {
+    pub fn assert_complete(&self) {
         let missing: Vec<&str> = NAMES.into_iter().filter(|name| !self.0.contains_key(name)).collect();
         assert!(missing.is_empty(), "never met: {missing:?}");
     }

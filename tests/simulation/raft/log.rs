@@ -12,7 +12,7 @@ pub struct Record {
     /// No other write has it.
     pub tag: u64,
     /// Of this record and all before it.
-    pub chain: u64,
+    pub chain_hash: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ pub struct Log {
     /// What survives a loss of power.
     pub durable: i64,
     /// Counts the cuts: a sync that began before one says nothing of what came after.
-    pub cuts: u64,
+    pub truncations: u64,
 }
 
 impl Log {
@@ -38,9 +38,9 @@ impl Log {
     }
 
     pub fn append(&mut self, term: i32, tag: u64, length: i64) -> Record {
-        let before = self.records.last().map_or(0, |record| record.chain);
-        let chain = (before ^ tag).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
-        let record = Record { end: self.end() + length, term, tag, chain };
+        let previous_hash = self.records.last().map_or(0, |record| record.chain_hash);
+        let chain_hash = (previous_hash ^ tag).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
+        let record = Record { end: self.end() + length, term, tag, chain_hash };
         self.records.push(record);
         record
     }
@@ -56,24 +56,24 @@ impl Log {
     }
 
     /// The end of a cut is on disk before anything else happens (the store's own tests say so).
-    pub fn cut(&mut self, to: i64) {
+    pub fn truncate(&mut self, to: i64) {
         self.records.truncate(self.count_below(to));
         assert_eq!(self.end(), to, "a log is cut between records");
         self.durable = self.durable.min(to);
-        self.cuts += 1;
+        self.truncations += 1;
     }
 
     /// What a new life finds after a loss of power: `luck` of the records that were not synced. Recovery syncs what it has read.
-    pub fn lose(&mut self, luck: impl FnOnce(usize) -> usize) {
-        let safe = self.count_below(self.durable);
-        let kept = safe + luck(self.records.len() - safe + 1);
+    pub fn lose_unsynced(&mut self, pick_survivors: impl FnOnce(usize) -> usize) {
+        let durable_count = self.count_below(self.durable);
+        let kept = durable_count + pick_survivors(self.records.len() - durable_count + 1);
         self.records.truncate(kept);
-        self.cuts += 1;
+        self.truncations += 1;
         self.recover();
     }
 
     pub fn recover(&mut self) {
         self.durable = self.end();
-        self.epochs.cut(PhysicalOffset(self.end()));
+        self.epochs.truncate(PhysicalOffset(self.end()));
     }
 }

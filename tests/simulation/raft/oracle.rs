@@ -19,28 +19,28 @@ use crate::support::chance::Chance;
 
 /// What both must agree on, for one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standing {
+struct MemberStatus {
     term: i32,
-    leads: bool,
+    is_leader: bool,
     last_term: i32,
     end: i64,
     committed: i64,
 }
 
 /// Longer than an election time, and than a member without a log waits for all voters, which the other crate does not.
-const PATIENCE_MILLIS: i64 = 10_001;
+const ELECTION_WAIT_MILLIS: i64 = 10_001;
 
 /// A random schedule.
 #[derive(Clone, Debug)]
 enum Step {
-    Stand(usize),
+    Campaign(usize),
     Write(usize),
     /// These see each other; every other is alone.
     Connect(Vec<usize>),
     Restart(usize),
 }
 
-struct Theirs {
+struct OracleCluster {
     nodes: Vec<RawNode<MemStorage>>,
     stores: Vec<MemStorage>,
 }
@@ -62,13 +62,13 @@ impl InitialCommit for MemStorage {
     }
 }
 
-impl Theirs {
-    fn new(count: usize) -> Theirs {
+impl OracleCluster {
+    fn new(count: usize) -> OracleCluster {
         let ids: Vec<u64> = (1..=u64::try_from(count).unwrap()).collect();
         let stores: Vec<MemStorage> =
             (0..count).map(|_| MemStorage::new_with_conf_state((ids.clone(), vec![]))).collect();
         let nodes = stores.iter().enumerate().map(|(member, store)| node(member, store.clone())).collect();
-        Theirs { nodes, stores }
+        OracleCluster { nodes, stores }
     }
 
     /// Until nobody has anything to say.
@@ -80,8 +80,8 @@ impl Theirs {
                     let mut ready = node.ready();
                     envelopes.extend(ready.take_messages());
                     store.wl().append(ready.entries()).unwrap();
-                    if let Some(hard) = ready.hs() {
-                        store.wl().set_hardstate(hard.clone());
+                    if let Some(hard_state) = ready.hs() {
+                        store.wl().set_hardstate(hard_state.clone());
                     }
                     envelopes.extend(ready.take_persisted_messages());
                     drop(ready.take_committed_entries());
@@ -107,14 +107,14 @@ impl Theirs {
         }
     }
 
-    fn standing(&self, member: usize) -> Standing {
+    fn status(&self, member: usize) -> MemberStatus {
         let raft = &self.nodes[member].raft;
         let bytes = |index: u64| i64::try_from(index).unwrap() * 10;
         let last = raft.raft_log.last_index();
         let last_term = i32::try_from(raft.raft_log.last_term()).unwrap();
-        Standing {
+        MemberStatus {
             term: i32::try_from(raft.term).unwrap(),
-            leads: raft.state == StateRole::Leader,
+            is_leader: raft.state == StateRole::Leader,
             last_term,
             end: bytes(last),
             committed: bytes(raft.raft_log.committed),
@@ -122,7 +122,7 @@ impl Theirs {
     }
 }
 
-struct Ours {
+struct NativeCluster {
     members: Vec<Member>,
     envelopes: VecDeque<(usize, usize, Message)>,
     tag: u64,
@@ -135,21 +135,21 @@ struct Member {
     /// Each has a time of its own: only who stands, and those it asks, grow older.
     now: Moment,
     /// Whom it follows, in which term.
-    follows: Option<(usize, Term)>,
+    following: Option<(usize, Term)>,
 }
 
-impl Ours {
-    fn new(count: usize) -> Ours {
-        let voters = Membership::first((0..u32::try_from(count).unwrap()).map(MemberId));
+impl NativeCluster {
+    fn new(count: usize) -> NativeCluster {
+        let voters = Membership::initial((0..u32::try_from(count).unwrap()).map(MemberId));
         let disk = HardState { membership: voters, ..HardState::default() };
         let member = |me: usize| Member {
-            raft: new_life(me, &disk, 0, Moment(0)),
+            raft: new_incarnation(me, &disk, 0, Moment(0)),
             disk: disk.clone(),
             log: Log::default(),
             now: Moment(0),
-            follows: None,
+            following: None,
         };
-        Ours { members: (0..count).map(member).collect(), envelopes: VecDeque::new(), tag: 0 }
+        NativeCluster { members: (0..count).map(member).collect(), envelopes: VecDeque::new(), tag: 0 }
     }
 
     fn turn(&mut self, me: usize, event: Option<Event>) {
@@ -159,23 +159,23 @@ impl Ours {
             let (log, mut actions) = (member.log.log_end(), Vec::new());
             match event {
                 Some(event) => member.raft.handle(member.now, event, log, &mut actions),
-                None => member.raft.upkeep(member.now, log, &mut actions),
+                None => member.raft.tick(member.now, log, &mut actions),
             }
             for action in actions {
                 match action {
-                    Action::Save { hard } => {
-                        member.disk = hard.clone();
-                        events.push_back(Some(Event::Saved { hard }));
+                    Action::Save { hard_state } => {
+                        member.disk = hard_state.clone();
+                        events.push_back(Some(Event::Saved { hard_state }));
                     }
                     Action::Send { to, message } => self.envelopes.push_back((me, index(to), message)),
-                    Action::Follow { term, leader } => member.follows = leader.map(|leader| (index(leader), term)),
+                    Action::Follow { term, leader } => member.following = leader.map(|leader| (index(leader), term)),
                     Action::Lead { term } => {
-                        member.follows = None;
+                        member.following = None;
                         let start = PhysicalOffset(member.log.end());
                         member.log.epochs.begin(Epoch { number: term.0, start });
                         self.tag += 1;
                         let end = PhysicalOffset(member.log.append(term.0, self.tag, 10).end);
-                        events.push_back(Some(Event::Opened { term, start, end }));
+                        events.push_back(Some(Event::TermOpened { term, start, end }));
                         events.push_back(Some(Event::Durable { end }));
                     }
                     Action::Commit { .. } | Action::Members { .. } => {}
@@ -192,52 +192,52 @@ impl Ours {
                     self.turn(to, Some(Event::Message { from, message }));
                 }
             }
-            let fetched = (0..self.members.len()).filter(|me| self.fetch(*me, connected)).count();
-            if fetched == 0 && self.envelopes.is_empty() {
+            let replicated = (0..self.members.len()).filter(|me| self.replicate(*me, connected)).count();
+            if replicated == 0 && self.envelopes.is_empty() {
                 return;
             }
         }
     }
 
     /// A follower makes its log its leader's, over a link of the term. Whether it was not.
-    fn fetch(&mut self, me: usize, connected: &dyn Fn(usize, usize) -> bool) -> bool {
-        let Some((leader, term)) = self.members[me].follows else { return false };
-        let is_led = self.members[leader].raft.role() == Role::Leader && self.members[leader].raft.term() == term;
-        let theirs = self.members[leader].log.clone();
-        let own = &self.members[me].log;
-        let is_same = own.end() == theirs.end() && own.log_end() == theirs.log_end();
-        let told = self.members[leader].raft.progress().find(|(member, _)| index(*member) == me);
-        let is_told = told.is_some_and(|(_, progress)| progress.matched.0 == theirs.end());
-        if !is_led || !connected(me, leader) || (is_same && is_told) {
+    fn replicate(&mut self, me: usize, connected: &dyn Fn(usize, usize) -> bool) -> bool {
+        let Some((leader, term)) = self.members[me].following else { return false };
+        let has_leader = self.members[leader].raft.role() == Role::Leader && self.members[leader].raft.term() == term;
+        let leader_log = self.members[leader].log.clone();
+        let own_log = &self.members[me].log;
+        let is_same = own_log.end() == leader_log.end() && own_log.log_end() == leader_log.log_end();
+        let leader_progress = self.members[leader].raft.progress().find(|(member, _)| index(*member) == me);
+        let is_reported = leader_progress.is_some_and(|(_, progress)| progress.matched.0 == leader_log.end());
+        if !has_leader || !connected(me, leader) || (is_same && is_reported) {
             return false;
         }
-        let own = &mut self.members[me].log;
-        let (end, other) = (PhysicalOffset(own.end()), PhysicalOffset(theirs.end()));
-        let agreement = match end.0 {
+        let own_log = &mut self.members[me].log;
+        let (end, leader_end) = (PhysicalOffset(own_log.end()), PhysicalOffset(leader_log.end()));
+        let common_end = match end.0 {
             0 => Some(end),
-            _ => own.epochs.agreement_with_elected(end, &theirs.epochs, other),
+            _ => own_log.epochs.consistent_point_with_elected(end, &leader_log.epochs, leader_end),
         };
-        own.cut(agreement.expect("an elected leader's log agrees somewhere").0);
-        for record in &theirs.records[own.records.len()..] {
-            own.append(record.term, record.tag, 10);
+        own_log.truncate(common_end.expect("an elected leader's log agrees somewhere").0);
+        for record in &leader_log.records[own_log.records.len()..] {
+            own_log.append(record.term, record.tag, 10);
         }
-        own.epochs = theirs.epochs.clone();
-        assert_eq!(own.records, theirs.records, "the logs agreed up to there");
+        own_log.epochs = leader_log.epochs.clone();
+        assert_eq!(own_log.records, leader_log.records, "the logs agreed up to there");
         let matched = |member: usize| {
             let member = MemberId(u32::try_from(member).unwrap());
-            Some(Event::Matched { member, term, end: PhysicalOffset(theirs.end()) })
+            Some(Event::Matched { member, term, end: PhysicalOffset(leader_log.end()) })
         };
         self.turn(me, matched(me));
         self.turn(leader, matched(me));
         true
     }
 
-    fn standing(&self, member: usize) -> Standing {
+    fn status(&self, member: usize) -> MemberStatus {
         let member = &self.members[member];
         let log = member.log.log_end();
-        Standing {
+        MemberStatus {
             term: member.raft.term().0,
-            leads: member.raft.role() == Role::Leader,
+            is_leader: member.raft.role() == Role::Leader,
             last_term: log.epoch.0,
             end: log.end.0,
             committed: member.raft.committed().0,
@@ -245,147 +245,147 @@ impl Ours {
     }
 }
 
-fn new_life(me: usize, disk: &HardState, committed: i64, now: Moment) -> Raft {
+fn new_incarnation(me: usize, disk: &HardState, committed: i64, now: Moment) -> Raft {
     let me = MemberId(u32::try_from(me).unwrap());
     Raft::new(Options::default(), me, disk.clone(), PhysicalOffset(committed), now, u64::from(me.0))
 }
 
 /// Both, after the same steps.
 struct Pair {
-    ours: Ours,
-    theirs: Theirs,
-    group: Vec<usize>,
+    native: NativeCluster,
+    oracle: OracleCluster,
+    partition: Vec<usize>,
 }
 
 impl Pair {
-    fn leads(&self, member: usize) -> bool {
-        self.theirs.standing(member).leads
+    fn is_leader(&self, member: usize) -> bool {
+        self.oracle.status(member).is_leader
     }
 
     fn settle(&mut self) {
-        let group = self.group.clone();
-        let has_majority = group.len() * 2 > self.ours.members.len();
-        let connected = |from: usize, to: usize| has_majority && group.contains(&from) && group.contains(&to);
-        self.ours.settle(&connected);
-        self.theirs.settle(&connected);
+        let partition = self.partition.clone();
+        let has_majority = partition.len() * 2 > self.native.members.len();
+        let connected = |from: usize, to: usize| has_majority && partition.contains(&from) && partition.contains(&to);
+        self.native.settle(&connected);
+        self.oracle.settle(&connected);
         // Two rounds: one finds out who is there, one tells what is committed since.
-        for member in group.iter().copied().cycle().take(group.len() * 2) {
-            if has_majority && self.leads(member) {
-                self.theirs.nodes[member].ping();
+        for member in partition.iter().copied().cycle().take(partition.len() * 2) {
+            if has_majority && self.is_leader(member) {
+                self.oracle.nodes[member].ping();
             }
-            if has_majority && self.ours.members[member].raft.role() == Role::Leader {
-                let deadline = self.ours.members[member].raft.next_deadline();
-                self.ours.members[member].now = self.ours.members[member].now.max(deadline);
-                self.ours.turn(member, None);
+            if has_majority && self.native.members[member].raft.role() == Role::Leader {
+                let deadline = self.native.members[member].raft.next_deadline();
+                self.native.members[member].now = self.native.members[member].now.max(deadline);
+                self.native.turn(member, None);
             }
-            self.ours.settle(&connected);
-            self.theirs.settle(&connected);
+            self.native.settle(&connected);
+            self.oracle.settle(&connected);
         }
     }
 
     /// A leader that comes back to members of a later term hears of it before anything else: whether it gets rid of some bytes before would
     /// be a matter of the order of messages, of which each has its own.
-    fn depose(&mut self) {
-        let terms = self.group.iter().map(|member| (self.theirs.standing(*member).term, *member));
+    fn depose_stale_leaders(&mut self) {
+        let terms = self.partition.iter().map(|member| (self.oracle.status(*member).term, *member));
         let Some((term, from)) = terms.max() else { return };
-        for to in self.group.clone() {
-            let standing = self.theirs.standing(to);
-            if !standing.leads || standing.term == term {
+        for to in self.partition.clone() {
+            let status = self.oracle.status(to);
+            if !status.is_leader || status.term == term {
                 continue;
             }
-            let membership = self.ours.members[from].disk.membership.id;
+            let membership = self.native.members[from].disk.membership.id;
             let message = Message::HeartbeatAnswer { term: Term(term), sent: Moment(0), membership, has_room: true };
-            self.ours.turn(to, Some(Event::Message { from: MemberId(u32::try_from(from).unwrap()), message }));
+            self.native.turn(to, Some(Event::Message { from: MemberId(u32::try_from(from).unwrap()), message }));
             let mut envelope = raft_oracle::eraftpb::Message::default();
             envelope.set_msg_type(raft_oracle::eraftpb::MessageType::MsgHeartbeatResponse);
             envelope.from = u64::try_from(from).unwrap() + 1;
             envelope.to = u64::try_from(to).unwrap() + 1;
             envelope.term = u64::try_from(term).unwrap();
-            self.theirs.nodes[to].step(envelope).unwrap();
+            self.oracle.nodes[to].step(envelope).unwrap();
         }
     }
 
-    fn take(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Step) {
         match step {
-            Step::Connect(group) => {
-                self.group = group.clone();
-                self.depose();
+            Step::Connect(partition) => {
+                self.partition = partition.clone();
+                self.depose_stale_leaders();
             }
-            Step::Stand(member) => {
-                let reach = if self.group.contains(member) { self.group.clone() } else { vec![*member] };
-                if reach.iter().any(|other| self.leads(*other)) {
+            Step::Campaign(member) => {
+                let reachable = if self.partition.contains(member) { self.partition.clone() } else { vec![*member] };
+                if reachable.iter().any(|other| self.is_leader(*other)) {
                     return;
                 }
-                for other in reach {
-                    let member = &mut self.ours.members[other];
-                    member.now = member.now.plus(PATIENCE_MILLIS);
+                for other in reachable {
+                    let member = &mut self.native.members[other];
+                    member.now = member.now.plus(ELECTION_WAIT_MILLIS);
                 }
-                self.ours.turn(*member, None);
-                self.theirs.nodes[*member].campaign().unwrap();
+                self.native.turn(*member, None);
+                self.oracle.nodes[*member].campaign().unwrap();
             }
-            Step::Write(member) if self.leads(*member) => {
-                let one = &mut self.ours.members[*member];
-                self.ours.tag += 1;
-                let end = one.log.append(one.raft.term().0, self.ours.tag, 10).end;
-                self.ours.turn(*member, Some(Event::Durable { end: PhysicalOffset(end) }));
-                self.theirs.nodes[*member].propose(vec![], vec![7]).unwrap();
+            Step::Write(member) if self.is_leader(*member) => {
+                let native_member = &mut self.native.members[*member];
+                self.native.tag += 1;
+                let end = native_member.log.append(native_member.raft.term().0, self.native.tag, 10).end;
+                self.native.turn(*member, Some(Event::Durable { end: PhysicalOffset(end) }));
+                self.oracle.nodes[*member].propose(vec![], vec![7]).unwrap();
             }
             Step::Write(_) => return,
             Step::Restart(member) => {
-                let one = &mut self.ours.members[*member];
-                let committed = one.raft.committed().0;
-                (one.raft, one.follows) = (new_life(*member, &one.disk, committed, one.now), None);
-                self.theirs.nodes[*member] = node(*member, self.theirs.stores[*member].clone());
+                let native_member = &mut self.native.members[*member];
+                let committed = native_member.raft.committed().0;
+                (native_member.raft, native_member.following) = (new_incarnation(*member, &native_member.disk, committed, native_member.now), None);
+                self.oracle.nodes[*member] = node(*member, self.oracle.stores[*member].clone());
             }
         }
         self.settle();
     }
 }
 
-fn draw(chance: &mut Chance, count: usize) -> Step {
-    let member = chance.below(count);
-    match chance.below(10) {
-        0..=2 => Step::Stand(member),
+fn random_step(rng: &mut Chance, count: usize) -> Step {
+    let member = rng.below(count);
+    match rng.below(10) {
+        0..=2 => Step::Campaign(member),
         3..=6 => Step::Write(member),
         7 => Step::Restart(member),
         _ => {
-            let alone = chance.next();
-            Step::Connect((0..count).filter(|member| alone >> (member * 2) & 3 != 0).collect())
+            let isolation_bits = rng.next();
+            Step::Connect((0..count).filter(|member| isolation_bits >> (member * 2) & 3 != 0).collect())
         }
     }
 }
 
 /// One schedule; how many terms had a leader, and whether something was cut back.
 fn run(seed: u64) -> (i32, u64) {
-    let mut chance = Chance::new(seed);
-    let count = [1, 2, 3, 3, 5, 5][chance.below(6)];
-    let mut pair = Pair { ours: Ours::new(count), theirs: Theirs::new(count), group: (0..count).collect() };
-    let mut story = Vec::new();
+    let mut rng = Chance::new(seed);
+    let count = [1, 2, 3, 3, 5, 5][rng.below(6)];
+    let mut pair = Pair { native: NativeCluster::new(count), oracle: OracleCluster::new(count), partition: (0..count).collect() };
+    let mut steps = Vec::new();
     for _ in 0..60 {
-        let step = draw(&mut chance, count);
-        pair.take(&step);
-        story.push(step);
+        let step = random_step(&mut rng, count);
+        pair.apply(&step);
+        steps.push(step);
         for member in 0..count {
-            let (ours, theirs) = (pair.ours.standing(member), pair.theirs.standing(member));
-            assert_eq!(ours, theirs, "seed {seed}: n{member} after {story:?}; repeat it with RAFT_SEED={seed}");
+            let (native, oracle) = (pair.native.status(member), pair.oracle.status(member));
+            assert_eq!(native, oracle, "seed {seed}: n{member} after {steps:?}; repeat it with RAFT_SEED={seed}");
         }
     }
-    let terms = pair.ours.members.iter().map(|member| member.raft.term().0).max().unwrap();
-    (terms, pair.ours.members.iter().map(|member| member.log.cuts).sum())
+    let terms = pair.native.members.iter().map(|member| member.raft.term().0).max().unwrap();
+    (terms, pair.native.members.iter().map(|member| member.log.truncations).sum())
 }
 
 #[test]
-fn both_agree_on_every_step() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let seeds = match number("RAFT_SEED") {
+fn core_agrees_with_the_raft_crate_on_every_step() {
+    let env_number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let seeds = match env_number("RAFT_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RAFT_SEEDS").unwrap_or(300),
+        None => 0..env_number("RAFT_SEEDS").unwrap_or(300),
     };
-    let (mut terms, mut cuts, count) = (0, 0, seeds.end - seeds.start);
+    let (mut terms, mut truncations, count) = (0, 0, seeds.end - seeds.start);
     for seed in seeds {
-        let (more, cut) = run(seed);
-        (terms, cuts) = (terms + more, cuts + cut);
+        let (new_terms, new_truncations) = run(seed);
+        (terms, truncations) = (terms + new_terms, truncations + new_truncations);
     }
-    println!("{count} schedules, {terms} terms, {cuts} logs made a leader's");
-    assert!(terms > 0 && (cuts > 0 || count < 10));
+    println!("{count} schedules, {terms} terms, {truncations} logs made a leader's");
+    assert!(terms > 0 && (truncations > 0 || count < 10));
 }

@@ -4,7 +4,7 @@ use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer::raft::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Raft, Role, Term};
 
 /// One member of five, whose disk does at once what it is told and whose log is said to be somewhere.
-struct Play {
+struct TestNode {
     raft: Raft,
     now: Moment,
     log: LogEnd,
@@ -12,11 +12,11 @@ struct Play {
     committed: i64,
 }
 
-impl Play {
-    fn new(epoch: i32, end: i64) -> Play {
-        let disk = HardState { membership: Membership::first((0..5).map(MemberId)), ..HardState::default() };
+impl TestNode {
+    fn new(epoch: i32, end: i64) -> TestNode {
+        let disk = HardState { membership: Membership::initial((0..5).map(MemberId)), ..HardState::default() };
         let raft = Raft::new(Options::default(), MemberId(0), disk.clone(), PhysicalOffset(0), Moment(0), 1);
-        Play { raft, now: Moment(0), log: log(epoch, end), disk, committed: 0 }
+        TestNode { raft, now: Moment(0), log: log(epoch, end), disk, committed: 0 }
     }
 
     /// Hands it in, saves what is to be saved, and says what was sent.
@@ -24,13 +24,13 @@ impl Play {
         let (mut sent, mut actions) = (Vec::new(), Vec::new());
         match event {
             Some(event) => self.raft.handle(self.now, event, self.log, &mut actions),
-            None => self.raft.upkeep(self.now, self.log, &mut actions),
+            None => self.raft.tick(self.now, self.log, &mut actions),
         }
         for action in actions {
             match action {
-                Action::Save { hard } => {
-                    self.disk = hard.clone();
-                    sent.extend(self.event(Some(Event::Saved { hard })));
+                Action::Save { hard_state } => {
+                    self.disk = hard_state.clone();
+                    sent.extend(self.event(Some(Event::Saved { hard_state })));
                 }
                 Action::Send { to, message } => sent.push((to, message)),
                 Action::Commit { end } => self.committed = end.0,
@@ -40,37 +40,37 @@ impl Play {
         sent
     }
 
-    fn hears(&mut self, from: u32, message: Message) -> Vec<(MemberId, Message)> {
+    fn receive(&mut self, from: u32, message: Message) -> Vec<(MemberId, Message)> {
         self.event(Some(Event::Message { from: MemberId(from), message }))
     }
 
     /// All would vote for it and two do: it leads the next term, and its marker of ten bytes is in its log.
-    fn is_elected(&mut self) {
+    fn win_election(&mut self) {
         self.now = self.now.max(self.raft.next_deadline());
         self.event(None);
-        let asked = self.raft.term().next();
+        let requested_term = self.raft.term().next();
         let membership = self.disk.membership.clone();
         for voter in 1..5 {
             let (term, membership) = (self.raft.term(), membership.clone());
-            self.hears(voter, Message::PreVoteAnswer { term, asked, granted: true, membership });
+            self.receive(voter, Message::PreVoteAnswer { term, asked: requested_term, granted: true, membership });
         }
         for voter in [1, 2] {
-            self.hears(voter, Message::VoteAnswer { term: asked, granted: true });
+            self.receive(voter, Message::VoteAnswer { term: requested_term, granted: true });
         }
-        assert_eq!((self.raft.role(), self.raft.term()), (Role::Leader, asked));
+        assert_eq!((self.raft.role(), self.raft.term()), (Role::Leader, requested_term));
         let start = self.log.end;
-        self.log = log(asked.0, start.0 + 10);
-        self.event(Some(Event::Opened { term: asked, start, end: self.log.end }));
+        self.log = log(requested_term.0, start.0 + 10);
+        self.event(Some(Event::TermOpened { term: requested_term, start, end: self.log.end }));
         self.event(Some(Event::Durable { end: self.log.end }));
     }
 
     /// Another member leads this term, and cuts the log back.
-    fn is_led(&mut self, by: u32, term: i32, cut: LogEnd) {
+    fn follow(&mut self, leader: u32, term: i32, truncated_to: LogEnd) {
         let membership = self.disk.membership.clone();
         let (term, sent, committed) = (Term(term), Moment(0), PhysicalOffset(0));
-        self.hears(by, Message::Heartbeat { term, sent, committed, membership });
-        assert_eq!(self.raft.leader(), Some(MemberId(by)));
-        self.log = cut;
+        self.receive(leader, Message::Heartbeat { term, sent, committed, membership });
+        assert_eq!(self.raft.leader(), Some(MemberId(leader)));
+        self.log = truncated_to;
     }
 
     fn matched(&mut self, member: u32, term: i32, end: i64) {
@@ -84,129 +84,129 @@ fn log(epoch: i32, end: i64) -> LogEnd {
 
 /// Raft's figure 8: a majority holds bytes of an older term, and that commits nothing; with the first record of the own term it does.
 #[test]
-fn bytes_of_an_old_term_are_committed_only_with_the_own_marker() {
-    let mut play = Play::new(2, 100);
-    play.is_elected();
-    assert_eq!((play.raft.term(), play.log.end.0), (Term(3), 110));
+fn old_term_bytes_commit_only_with_the_current_term_marker() {
+    let mut node = TestNode::new(2, 100);
+    node.win_election();
+    assert_eq!((node.raft.term(), node.log.end.0), (Term(3), 110));
     for member in [1, 2, 3, 4] {
-        play.matched(member, 3, 100);
+        node.matched(member, 3, 100);
     }
-    assert_eq!(play.committed, 0, "all five hold 100 bytes, none of them of term 3");
-    play.matched(1, 3, 109);
-    play.matched(2, 3, 109);
-    assert_eq!(play.committed, 0, "the marker is not whole there");
-    play.matched(1, 3, 110);
-    assert_eq!(play.committed, 0, "two of five hold the marker");
-    play.matched(2, 3, 110);
-    assert_eq!(play.committed, 110);
+    assert_eq!(node.committed, 0, "all five hold 100 bytes, none of them of term 3");
+    node.matched(1, 3, 109);
+    node.matched(2, 3, 109);
+    assert_eq!(node.committed, 0, "the marker is not whole there");
+    node.matched(1, 3, 110);
+    assert_eq!(node.committed, 0, "two of five hold the marker");
+    node.matched(2, 3, 110);
+    assert_eq!(node.committed, 110);
 }
 
 /// Two terms of one leader without a write between: the second has a marker of its own, so no epoch is without a byte, and what the
 /// first wrote is committed by the second.
 #[test]
 fn two_elections_without_a_write() {
-    let mut play = Play::new(0, 0);
-    play.is_elected();
-    let first = play.raft.term();
-    play.now = play.now.plus(5_000);
-    play.event(None);
-    assert_eq!((play.raft.role(), play.raft.term()), (Role::Follower, first), "nobody has answered");
-    play.is_elected();
-    assert_eq!((play.raft.term(), play.log), (first.next(), log(first.0 + 1, 20)));
-    play.matched(1, first.0, 20);
-    play.matched(2, first.0, 20);
-    assert_eq!(play.committed, 0);
-    play.matched(1, first.0 + 1, 20);
-    play.matched(2, first.0 + 1, 20);
-    assert_eq!(play.committed, 20);
+    let mut node = TestNode::new(0, 0);
+    node.win_election();
+    let first = node.raft.term();
+    node.now = node.now.plus(5_000);
+    node.event(None);
+    assert_eq!((node.raft.role(), node.raft.term()), (Role::Follower, first), "nobody has answered");
+    node.win_election();
+    assert_eq!((node.raft.term(), node.log), (first.next(), log(first.0 + 1, 20)));
+    node.matched(1, first.0, 20);
+    node.matched(2, first.0, 20);
+    assert_eq!(node.committed, 0);
+    node.matched(1, first.0 + 1, 20);
+    node.matched(2, first.0 + 1, 20);
+    assert_eq!(node.committed, 20);
 }
 
 /// openraft #1823: a follower has acknowledged 200 bytes to the leader of term 3, was cut back by that of term 4, and the word of term 3
 /// arrives when its leader leads again, in term 5.
 #[test]
-fn an_acknowledgement_from_before_a_cut_counts_for_nothing() {
+fn ack_from_before_a_truncation_is_ignored() {
     // (term of the late word, what is committed after it)
-    for (late, committed) in [(3, 0), (5, 110)] {
-        let mut play = Play::new(2, 100);
-        play.is_elected();
-        play.log = log(3, 200);
-        play.matched(1, 3, 200);
-        play.is_led(4, 4, log(2, 100));
-        play.is_elected();
-        assert_eq!((play.raft.term(), play.log.end.0), (Term(5), 110));
-        play.matched(2, 5, 110);
-        assert_eq!(play.committed, 0);
-        play.matched(1, late, 200);
+    for (late_term, committed) in [(3, 0), (5, 110)] {
+        let mut node = TestNode::new(2, 100);
+        node.win_election();
+        node.log = log(3, 200);
+        node.matched(1, 3, 200);
+        node.follow(4, 4, log(2, 100));
+        node.win_election();
+        assert_eq!((node.raft.term(), node.log.end.0), (Term(5), 110));
+        node.matched(2, 5, 110);
+        assert_eq!(node.committed, 0);
+        node.matched(1, late_term, 200);
         assert_eq!(
-            play.committed, committed,
-            "the word of term {late}: with the term of its link it is worth nothing, under a wrong one a byte is lost"
+            node.committed, committed,
+            "the word of term {late_term}: with the term of its link it is worth nothing, under a wrong one a byte is lost"
         );
     }
 }
 
 /// A vote is worth its place on the disk: who crashes before it is there votes again in that term, who crashes after it does not.
 #[test]
-fn a_vote_lost_in_a_crash() {
-    let ask = |candidate: u32, play: &mut Play| {
-        let membership = play.disk.membership.clone();
+fn only_a_persisted_vote_survives_a_crash() {
+    let request_vote = |candidate: u32, node: &mut TestNode| {
+        let membership = node.disk.membership.clone();
         let vote = Message::Vote { term: Term(3), log: log(2, 100), membership, takes_over: false };
-        play.hears(candidate, vote)
+        node.receive(candidate, vote)
     };
-    let answer = |granted| Message::VoteAnswer { term: Term(3), granted };
-    for (is_kept, to_second) in [(true, false), (false, true)] {
-        let mut play = Play::new(2, 100);
-        play.now = Moment(1_000);
-        let before = HardState { term: Term(2), ..play.disk.clone() };
-        assert_eq!(ask(1, &mut play), [(MemberId(1), answer(true))]);
-        let disk = if is_kept { play.disk.clone() } else { before };
+    let vote_response = |granted| Message::VoteAnswer { term: Term(3), granted };
+    for (is_persisted, grants_second) in [(true, false), (false, true)] {
+        let mut node = TestNode::new(2, 100);
+        node.now = Moment(1_000);
+        let before = HardState { term: Term(2), ..node.disk.clone() };
+        assert_eq!(request_vote(1, &mut node), [(MemberId(1), vote_response(true))]);
+        let disk = if is_persisted { node.disk.clone() } else { before };
         // A new life; it is bound for an election time, since it does not know what it promised.
-        play.raft = Raft::new(Options::default(), MemberId(0), disk.clone(), PhysicalOffset(0), play.now, 2);
-        play.disk = disk;
-        assert_eq!(ask(2, &mut play), []);
-        play.now = play.now.plus(1_000);
-        assert_eq!(ask(2, &mut play), [(MemberId(2), answer(to_second))]);
+        node.raft = Raft::new(Options::default(), MemberId(0), disk.clone(), PhysicalOffset(0), node.now, 2);
+        node.disk = disk;
+        assert_eq!(request_vote(2, &mut node), []);
+        node.now = node.now.plus(1_000);
+        assert_eq!(request_vote(2, &mut node), [(MemberId(2), vote_response(grants_second))]);
     }
 }
 
 /// Until the disk has answered nothing is said; if it fails, nothing is said either, and it is tried again.
 #[test]
-fn a_vote_waits_for_its_disk() {
-    let mut play = Play::new(2, 100);
-    play.now = Moment(1_000);
-    let membership = play.disk.membership.clone();
+fn vote_is_sent_only_after_it_is_persisted() {
+    let mut node = TestNode::new(2, 100);
+    node.now = Moment(1_000);
+    let membership = node.disk.membership.clone();
     let message = Message::Vote { term: Term(3), log: log(2, 100), membership, takes_over: false };
     let mut actions = Vec::new();
-    let mut turn = |play: &mut Play, event| {
+    let mut turn = |node: &mut TestNode, event| {
         actions.clear();
         match event {
-            Some(event) => play.raft.handle(play.now, event, play.log, &mut actions),
-            None => play.raft.upkeep(play.now, play.log, &mut actions),
+            Some(event) => node.raft.handle(node.now, event, node.log, &mut actions),
+            None => node.raft.tick(node.now, node.log, &mut actions),
         }
         actions.clone()
     };
-    let hard = HardState { term: Term(3), voted_for: Some(MemberId(1)), ..play.disk.clone() };
-    let first = turn(&mut play, Some(Event::Message { from: MemberId(1), message }));
-    assert_eq!(first, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard: hard.clone() }]);
-    assert_eq!(turn(&mut play, Some(Event::SaveFailed { reason: "full".to_owned() })), []);
-    play.now = play.raft.next_deadline();
-    assert_eq!(turn(&mut play, None), [Action::Save { hard: hard.clone() }]);
+    let hard_state = HardState { term: Term(3), voted_for: Some(MemberId(1)), ..node.disk.clone() };
+    let first = turn(&mut node, Some(Event::Message { from: MemberId(1), message }));
+    assert_eq!(first, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
+    assert_eq!(turn(&mut node, Some(Event::SaveFailed { reason: "full".to_owned() })), []);
+    node.now = node.raft.next_deadline();
+    assert_eq!(turn(&mut node, None), [Action::Save { hard_state: hard_state.clone() }]);
     let message = Message::VoteAnswer { term: Term(3), granted: true };
-    assert_eq!(turn(&mut play, Some(Event::Saved { hard })), [Action::Send { to: MemberId(1), message }]);
+    assert_eq!(turn(&mut node, Some(Event::Saved { hard_state })), [Action::Send { to: MemberId(1), message }]);
 }
 
 /// A follower that took bytes in a term its disk does not know, and crashed, would come back in the term before, follow that leader again and
 /// give back what it had acknowledged.
 #[test]
-fn no_bytes_are_taken_in_a_term_that_is_not_on_disk() {
-    let mut play = Play::new(2, 100);
-    let membership = play.disk.membership.clone();
+fn follower_replicates_only_after_persisting_the_term() {
+    let mut node = TestNode::new(2, 100);
+    let membership = node.disk.membership.clone();
     let message = Message::Heartbeat { term: Term(3), sent: Moment(0), committed: PhysicalOffset(0), membership };
     let mut actions = Vec::new();
-    play.raft.handle(play.now, Event::Message { from: MemberId(1), message }, play.log, &mut actions);
-    let hard = HardState { term: Term(3), ..play.disk.clone() };
-    assert_eq!(actions, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard: hard.clone() }]);
+    node.raft.handle(node.now, Event::Message { from: MemberId(1), message }, node.log, &mut actions);
+    let hard_state = HardState { term: Term(3), ..node.disk.clone() };
+    assert_eq!(actions, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
     actions.clear();
-    play.raft.handle(play.now, Event::Saved { hard }, play.log, &mut actions);
+    node.raft.handle(node.now, Event::Saved { hard_state }, node.log, &mut actions);
     assert_eq!(actions[0], Action::Follow { term: Term(3), leader: Some(MemberId(1)) });
     assert!(matches!(&actions[1..], [Action::Send { message: Message::HeartbeatAnswer { .. }, .. }]), "{actions:?}");
 }
@@ -214,32 +214,32 @@ fn no_bytes_are_taken_in_a_term_that_is_not_on_disk() {
 /// Whoever has voted acknowledges nothing to the leader of an older term any more: that one would commit bytes that the next leader need not
 /// have. So the link ends before the vote is said.
 #[test]
-fn a_voter_leaves_its_leader_first() {
-    let mut play = Play::new(2, 100);
-    play.is_led(1, 3, log(3, 110));
-    play.now = Moment(5_000);
-    let membership = play.disk.membership.clone();
+fn voter_stops_following_before_it_grants_a_vote() {
+    let mut node = TestNode::new(2, 100);
+    node.follow(1, 3, log(3, 110));
+    node.now = Moment(5_000);
+    let membership = node.disk.membership.clone();
     let message = Message::Vote { term: Term(4), log: log(3, 110), membership, takes_over: false };
     let mut actions = Vec::new();
-    play.raft.handle(play.now, Event::Message { from: MemberId(2), message }, play.log, &mut actions);
-    let hard = HardState { term: Term(4), voted_for: Some(MemberId(2)), ..play.disk.clone() };
-    assert_eq!(actions, [Action::Follow { term: Term(4), leader: None }, Action::Save { hard: hard.clone() }]);
+    node.raft.handle(node.now, Event::Message { from: MemberId(2), message }, node.log, &mut actions);
+    let hard_state = HardState { term: Term(4), voted_for: Some(MemberId(2)), ..node.disk.clone() };
+    assert_eq!(actions, [Action::Follow { term: Term(4), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
     actions.clear();
-    play.raft.handle(play.now, Event::Saved { hard }, play.log, &mut actions);
+    node.raft.handle(node.now, Event::Saved { hard_state }, node.log, &mut actions);
     let message = Message::VoteAnswer { term: Term(4), granted: true };
     assert_eq!(actions, [Action::Send { to: MemberId(2), message }]);
 }
 
 /// A member that has lost bytes makes its link anew. What it had said before would commit what it has no more.
 #[test]
-fn what_was_said_before_a_loss_counts_no_more() {
-    let mut play = Play::new(2, 100);
-    play.is_elected();
-    play.matched(1, 3, 110);
-    play.event(Some(Event::Linked { member: MemberId(1), term: Term(3) }));
-    play.matched(1, 3, 50);
-    play.matched(2, 3, 110);
-    assert_eq!(play.committed, 0, "two of five hold the marker");
-    play.matched(1, 3, 110);
-    assert_eq!(play.committed, 110);
+fn ack_from_before_a_log_loss_is_discarded() {
+    let mut node = TestNode::new(2, 100);
+    node.win_election();
+    node.matched(1, 3, 110);
+    node.event(Some(Event::LinkOpened { member: MemberId(1), term: Term(3) }));
+    node.matched(1, 3, 50);
+    node.matched(2, 3, 110);
+    assert_eq!(node.committed, 0, "two of five hold the marker");
+    node.matched(1, 3, 110);
+    assert_eq!(node.committed, 110);
 }

@@ -12,16 +12,16 @@ const BUG_SEEDS: u64 = 20_000;
 
 /// Seeds that once failed, each for a mistake that is mended: 511, votes that reached a candidate which had been stopped; 1,202, a late report that took
 /// back what was matched; 96,350, a pre-vote won among members of whom it was none any more.
-const ONCE_FAILED: [u64; 3] = [511, 1_202, 96_350];
+const REGRESSION_SEEDS: [u64; 3] = [511, 1_202, 96_350];
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// One seed; a panic is a violation too.
 fn check(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    let tells = number("RAFT_SEED").is_some() && bug.is_none();
-    let outcome = std::panic::catch_unwind(|| world::run(seed, bug, tells));
+    let verbose = env_number("RAFT_SEED").is_some() && bug.is_none();
+    let outcome = std::panic::catch_unwind(|| world::run(seed, bug, verbose));
     outcome.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or("a panic".to_owned()))
@@ -30,18 +30,18 @@ fn check(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
 
 #[test]
 fn seeds() {
-    let range = match number("RAFT_SEED") {
+    let range = match env_number("RAFT_SEED") {
         Some(seed) => seed..seed + 1,
         None => {
-            let from = number("RAFT_FROM").unwrap_or(0);
-            from..from + number("RAFT_SEEDS").unwrap_or(SEEDS)
+            let from = env_number("RAFT_FROM").unwrap_or(0);
+            from..from + env_number("RAFT_SEEDS").unwrap_or(SEEDS)
         }
     };
-    let mut all = Coverage::default();
+    let mut total_coverage = Coverage::default();
     let count = range.end - range.start;
     for seed in range {
         match check(seed, None) {
-            Ok(coverage) => all.add(&coverage),
+            Ok(coverage) => total_coverage.merge(&coverage),
             Err(violation) => {
                 panic!(
                     "seed {seed}: {violation}; repeat it with RAFT_SEED={seed} cargo test --test simulation raft::seeds::seeds"
@@ -49,15 +49,15 @@ fn seeds() {
             }
         }
     }
-    println!("{count} seeds clean\n{}", all.report());
+    println!("{count} seeds clean\n{}", total_coverage.report());
     if count >= SEEDS {
-        all.check_nothing_is_missing();
+        total_coverage.assert_complete();
     }
 }
 
 #[test]
-fn seeds_that_once_failed() {
-    for seed in ONCE_FAILED {
+fn regression_seeds() {
+    for seed in REGRESSION_SEEDS {
         let outcome = check(seed, None);
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
@@ -70,7 +70,7 @@ fn planted_bugs_are_caught() {
     let mut missed = Vec::new();
     for bug in Bug::ALL {
         let seeds = match (&wanted, bug.first_seed()) {
-            (Some(wanted), _) if format!("{bug:?}") == *wanted => 0..number("RAFT_SEEDS").unwrap_or(BUG_SEEDS),
+            (Some(wanted), _) if format!("{bug:?}") == *wanted => 0..env_number("RAFT_SEEDS").unwrap_or(BUG_SEEDS),
             (None, Some(first)) => first..first + 1,
             _ => continue,
         };

@@ -12,93 +12,93 @@ use mqcontainer::store::{Event, Options, Progress, Store};
 
 use crate::disk::Crash;
 use crate::store::copies::{catch_up, follower};
-use crate::store::world::{SEGMENT, World, options, path};
+use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
 /// A slave with some files of log, all that is made of them on disk.
 fn filled_follower() -> World {
     let mut leader = World::new(50, FlushDiskType::Async);
-    for number in 0..40 {
-        leader.append_one("t", number % 2, 700).unwrap();
+    for index in 0..40 {
+        leader.append_one("t", index % 2, 700).unwrap();
     }
     let mut follower = follower(51, FlushDiskType::Async);
     catch_up(&leader, &mut follower, 1000);
     follower.model = leader.model;
     follower.now += 60_000;
-    follower.settle();
+    follower.run_until_idle();
     follower
 }
 
 /// What is in a folder of the store.
-fn files(world: &World, folder: &str) -> Vec<PathBuf> {
-    world.disk.paths().into_iter().filter(|file| file.starts_with(path(folder))).collect()
+fn files_in(world: &World, dir: &str) -> Vec<PathBuf> {
+    world.disk.paths().into_iter().filter(|file| file.starts_with(path(dir))).collect()
 }
 
 /// Gives up what is behind a position; whether that worked.
-fn give_up(world: &mut World, to: PhysicalOffset) -> bool {
+fn quarantine_from(world: &mut World, to: PhysicalOffset) -> bool {
     world.now += 1_000;
     let now = Millis(world.now);
-    world.store().set_aside(to, now).unwrap();
+    world.store().quarantine_and_truncate(to, now).unwrap();
     world.events.clear();
-    world.settle();
-    assert!(world.events.iter().any(|event| matches!(event, Event::CutBack(_) | Event::NotSetAside(_))));
-    world.events.iter().any(|event| matches!(event, Event::CutBack(_)))
+    world.run_until_idle();
+    assert!(world.events.iter().any(|event| matches!(event, Event::Truncated(_) | Event::QuarantineFailed(_))));
+    world.events.iter().any(|event| matches!(event, Event::Truncated(_)))
 }
 
 #[test]
-fn a_copy_without_room_leaves_nothing_behind_however_often_it_is_tried() {
+fn quarantine_on_a_full_disk_leaves_no_files_behind() {
     let mut world = filled_follower();
-    let to = PhysicalOffset(world.model.iter().rev().nth(3).unwrap().physical);
+    let to = PhysicalOffset(world.model.iter().rev().nth(3).unwrap().physical_offset);
     let end = world.store().written();
     // More often than copies are kept; the disk says that it has room, as one with a quota does.
     for _ in 0..20 {
         world.disk.limit_space(Some(4_000));
-        assert!(!give_up(&mut world, to));
-        assert_eq!((files(&world, "set-aside"), world.store().written()), (Vec::new(), end));
+        assert!(!quarantine_from(&mut world, to));
+        assert_eq!((files_in(&world, "set-aside"), world.store().written()), (Vec::new(), end));
     }
     world.disk.limit_space(None);
     // One that says how full it is gets no byte.
-    world.disk.report_used(Some(1.0));
-    let (used, errors) = (world.disk.paths(), world.disk.errors());
-    assert!(!give_up(&mut world, to));
-    assert_eq!((world.disk.paths(), world.disk.errors()), (used, errors));
+    world.disk.set_used_ratio(Some(1.0));
+    let (paths_before, errors) = (world.disk.paths(), world.disk.error_count());
+    assert!(!quarantine_from(&mut world, to));
+    assert_eq!((world.disk.paths(), world.disk.error_count()), (paths_before, errors));
 
-    world.disk.report_used(None);
-    assert!(give_up(&mut world, to));
+    world.disk.set_used_ratio(None);
+    assert!(quarantine_from(&mut world, to));
     assert_eq!(world.store().written(), to);
-    assert!(!files(&world, "set-aside").is_empty());
+    assert!(!files_in(&world, "set-aside").is_empty());
 }
 
 #[test]
-fn what_a_crash_left_of_a_copy_goes_with_the_next_start() {
+fn unfinished_quarantine_is_removed_at_startup() {
     let mut world = filled_follower();
-    let left = path("set-aside/unfinished/commitlog");
-    world.disk.create_dir(&left).unwrap();
-    world.disk.replace(&left.join("00000000000000000000"), b"some of it", None).unwrap();
+    let leftover = path("set-aside/unfinished/commitlog");
+    world.disk.create_dir(&leftover).unwrap();
+    world.disk.replace(&leftover.join("00000000000000000000"), b"some of it", None).unwrap();
     world.crash(Crash::Process);
     world.open();
-    assert_eq!(files(&world, "set-aside"), Vec::<PathBuf>::new());
+    assert_eq!(files_in(&world, "set-aside"), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn a_log_on_a_disk_of_its_own_gives_way_there() {
-    for apart in ["commitlog", "consumequeue"] {
+fn log_on_a_separate_disk_is_quarantined_on_that_disk() {
+    for separate_dir in ["commitlog", "consumequeue"] {
         let mut world = filled_follower();
-        let log = files(&world, "commitlog");
+        let log = files_in(&world, "commitlog");
         world.stop();
-        world.disk.put_apart(&path(apart), 0.1);
+        world.disk.mount_separately(&path(separate_dir), 0.1);
         world.disk.replace(&path("give-way"), b"", None).unwrap();
         world.open();
         assert_eq!(world.store().written(), PhysicalOffset(0));
-        let kept: Vec<PathBuf> =
+        let quarantined: Vec<PathBuf> =
             world.disk.paths().into_iter().filter(|file| file.to_string_lossy().contains("set-aside")).collect();
         let is_log = |file: &&PathBuf| log.iter().any(|log| log.file_name() == file.file_name());
         let (mut logs, others): (Vec<_>, Vec<_>) =
-            kept.iter().partition(|file| is_log(file) && !file.to_string_lossy().contains("consumequeue"));
+            quarantined.iter().partition(|file| is_log(file) && !file.to_string_lossy().contains("consumequeue"));
         logs.sort();
-        assert_eq!(logs.len(), log.len(), "{kept:?}");
-        assert!(logs.iter().all(|file| file.starts_with(path("commitlog")) == (apart == "commitlog")), "{kept:?}");
-        assert!(others.iter().any(|file| file.ends_with("checkpoint")), "{kept:?}");
-        assert_eq!(files(&world, "consumequeue"), Vec::<PathBuf>::new());
+        assert_eq!(logs.len(), log.len(), "{quarantined:?}");
+        assert!(logs.iter().all(|file| file.starts_with(path("commitlog")) == (separate_dir == "commitlog")), "{quarantined:?}");
+        assert!(others.iter().any(|file| file.ends_with("checkpoint")), "{quarantined:?}");
+        assert_eq!(files_in(&world, "consumequeue"), Vec::<PathBuf>::new());
         assert!(world.disk.content(&path("give-way")).is_none());
         // And it goes on.
         world.crash(Crash::Process);
@@ -108,16 +108,16 @@ fn a_log_on_a_disk_of_its_own_gives_way_there() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "links are made outside of the store")]
-fn a_link_to_the_log_stays_where_it_is() {
-    let folder = tempfile::tempdir().unwrap();
-    let [root, other] = ["root", "other"].map(|name| folder.path().join(name));
+fn resync_keeps_symlinked_directories() {
+    let dir = tempfile::tempdir().unwrap();
+    let [root, other] = ["root", "other"].map(|name| dir.path().join(name));
     fs::create_dir(&root).unwrap();
     for name in ["commitlog", "consumequeue"] {
         fs::create_dir_all(other.join(name)).unwrap();
         symlink(other.join(name), root.join(name)).unwrap();
     }
     let file = "00000000000000000000";
-    fs::write(other.join("commitlog").join(file), vec![7; SEGMENT as usize]).unwrap();
+    fs::write(other.join("commitlog").join(file), vec![7; LOG_FILE_BYTES as usize]).unwrap();
     fs::write(root.join("give-way"), "").unwrap();
 
     let mut options: Options = options(FlushDiskType::Async);
@@ -128,7 +128,7 @@ fn a_link_to_the_log_stays_where_it_is() {
     assert_eq!(store.written(), PhysicalOffset(0));
     let is_link = |name: &str| fs::symlink_metadata(root.join(name)).unwrap().is_symlink();
     assert!(is_link("commitlog") && is_link("consumequeue"));
-    let kept = fs::read_dir(root.join("set-aside")).unwrap().next().unwrap().unwrap().path();
-    assert_eq!(fs::read(kept.join("commitlog").join(file)).unwrap()[0], 7);
+    let quarantined = fs::read_dir(root.join("set-aside")).unwrap().next().unwrap().unwrap().path();
+    assert_eq!(fs::read(quarantined.join("commitlog").join(file)).unwrap()[0], 7);
     assert!(!other.join("commitlog").join(file).exists());
 }

@@ -6,122 +6,122 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::store::{Event, KeyQuery};
 
-use crate::disk::{Chance, Crash};
+use crate::disk::{SimRng, Crash};
 use crate::store::copies::bytes_at;
 use crate::store::seeds;
-use crate::store::world::{Stored, World, random_batches};
+use crate::store::world::{StoredMessage, World, random_batches};
 
 /// Seeds of an ordinary run.
 const SEEDS: u64 = 100;
 
 #[test]
 fn copy_seeds() {
-    seeds::run("copy_seeds", SEEDS, live);
+    seeds::run("copy_seeds", SEEDS, simulate);
 }
 
 struct Pair {
     leader: World,
     follower: World,
     /// All records of the leader's log in their order, also those of topics that were deleted.
-    history: Vec<Stored>,
+    history: Vec<StoredMessage>,
     /// Records that were cut off.
-    gone: Vec<Stored>,
+    truncated: Vec<StoredMessage>,
     /// A connection stands, and goes on here.
-    connection: Option<PhysicalOffset>,
+    stream_offset: Option<PhysicalOffset>,
     /// Queues may begin anew: their topic is deleted, or the follower has only the newest file. Then nothing is cut off, because
     /// a queue does not come back that a record behind the cut has replaced.
-    restarts: bool,
-    deletes: bool,
+    queues_may_restart: bool,
+    deletes_topics: bool,
 }
 
-fn flush(chance: &mut Chance) -> FlushDiskType {
-    if chance.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async }
+fn random_flush_type(rng: &mut SimRng) -> FlushDiskType {
+    if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async }
 }
 
-fn live(seed: u64) {
-    let mut chance = Chance::new(seed);
-    let deletes = chance.percent(25);
-    let late = chance.percent(25);
+fn simulate(seed: u64) {
+    let mut rng = SimRng::new(seed);
+    let deletes_topics = rng.percent(25);
+    let follower_joins_late = rng.percent(25);
     let mut pair = Pair {
-        leader: World::new(seed, flush(&mut chance)),
-        follower: World::new(seed + 1_000_000, flush(&mut chance)),
+        leader: World::new(seed, random_flush_type(&mut rng)),
+        follower: World::new(seed + 1_000_000, random_flush_type(&mut rng)),
         history: Vec::new(),
-        gone: Vec::new(),
-        connection: None,
-        restarts: deletes || late,
-        deletes,
+        truncated: Vec::new(),
+        stream_offset: None,
+        queues_may_restart: deletes_topics || follower_joins_late,
+        deletes_topics,
     };
     // No two messages have the same key.
-    pair.follower.bodies = 1_000_000;
+    pair.follower.message_counter = 1_000_000;
     pair.follower.store().follow_master();
-    if late {
-        (0..20).for_each(|_| pair.append(&mut chance));
+    if follower_joins_late {
+        (0..20).for_each(|_| pair.append(&mut rng));
     }
-    for _ in 0..1 + chance.below(4) {
-        for _ in 0..20 + chance.below(150) {
-            pair.step(&mut chance);
+    for _ in 0..1 + rng.below(4) {
+        for _ in 0..20 + rng.below(150) {
+            pair.step(&mut rng);
         }
-        match chance.below(10) {
-            0 | 1 => pair.restart_leader(&mut chance),
-            2..=5 => pair.restart_follower(&mut chance),
-            6 | 7 => pair.change_places(&mut chance),
-            _ => pair.cut_somewhere(&mut chance),
+        match rng.below(10) {
+            0 | 1 => pair.restart_leader(&mut rng),
+            2..=5 => pair.restart_follower(&mut rng),
+            6 | 7 => pair.swap_roles(&mut rng),
+            _ => pair.truncate_at_random(&mut rng),
         }
     }
     pair.converge();
 }
 
 /// What queues hold of these records: a number that comes again begins its queue anew.
-fn readable(history: &[Stored], first: i64, end: i64) -> Vec<Stored> {
-    let mut queues: BTreeMap<(&str, i32), Vec<&Stored>> = BTreeMap::new();
-    for record in history.iter().filter(|record| record.physical >= first && record.end <= end) {
+fn readable_records(history: &[StoredMessage], first: i64, end: i64) -> Vec<StoredMessage> {
+    let mut queues: BTreeMap<(&str, i32), Vec<&StoredMessage>> = BTreeMap::new();
+    for record in history.iter().filter(|record| record.physical_offset >= first && record.end <= end) {
         let queue = queues.entry((&record.topic, record.queue)).or_default();
-        queue.retain(|older| older.offset < record.offset);
+        queue.retain(|older| older.queue_offset < record.queue_offset);
         queue.push(record);
     }
-    let mut model: Vec<Stored> = queues.into_values().flatten().cloned().collect();
-    model.sort_by_key(|record| record.physical);
+    let mut model: Vec<StoredMessage> = queues.into_values().flatten().cloned().collect();
+    model.sort_by_key(|record| record.physical_offset);
     model
 }
 
 impl Pair {
-    fn step(&mut self, chance: &mut Chance) {
-        let limit = if chance.percent(5) { 30_000 } else { 120 };
-        let pause = i64::try_from(chance.below(limit)).unwrap();
+    fn step(&mut self, rng: &mut SimRng) {
+        let limit = if rng.percent(5) { 30_000 } else { 120 };
+        let pause = i64::try_from(rng.below(limit)).unwrap();
         for world in [&mut self.leader, &mut self.follower] {
             world.now += pause;
             world.disk.set_now(world.now);
         }
-        match chance.below(20) {
-            0..=4 => self.append(chance),
-            5..=10 => self.send(chance),
-            11 => self.connection = None,
-            12 if self.deletes => self.delete_topic(chance),
+        match rng.below(20) {
+            0..=4 => self.append(rng),
+            5..=10 => self.replicate_frame(rng),
+            11 => self.stream_offset = None,
+            12 if self.deletes_topics => self.delete_topic(rng),
             step => {
-                let world = if chance.percent(30) { &mut self.leader } else { &mut self.follower };
+                let world = if rng.percent(30) { &mut self.leader } else { &mut self.follower };
                 match step {
-                    13 | 14 => world.follow(),
+                    13 | 14 => world.dispatch(),
                     15 | 16 => world.collect_jobs(),
-                    _ if world.outstanding.is_empty() => {}
+                    _ if world.pending_jobs.is_empty() => {}
                     _ => {
-                        let jobs = world.outstanding.len() as u64;
-                        world.run_job(usize::try_from(chance.below(jobs)).unwrap());
+                        let jobs = world.pending_jobs.len() as u64;
+                        world.run_job(usize::try_from(rng.below(jobs)).unwrap());
                     }
                 }
             }
         }
     }
 
-    fn append(&mut self, chance: &mut Chance) {
-        let batches = random_batches(&mut self.leader, chance);
+    fn append(&mut self, rng: &mut SimRng) {
+        let batches = random_batches(&mut self.leader, rng);
         let before = self.leader.model.len();
         self.leader.append(batches).into_iter().for_each(|result| drop(result.unwrap()));
         self.history.extend_from_slice(&self.leader.model[before..]);
     }
 
     /// The topic begins anew, in all of its queues.
-    fn delete_topic(&mut self, chance: &mut Chance) {
-        let topic = ["alpha", "%RETRY%beta", "gamma-topic"][usize::try_from(chance.below(3)).unwrap()];
+    fn delete_topic(&mut self, rng: &mut SimRng) {
+        let topic = ["alpha", "%RETRY%beta", "gamma-topic"][usize::try_from(rng.below(3)).unwrap()];
         self.leader.store().delete_topic(topic);
         self.leader.model.retain(|message| message.topic != topic);
         for queue in 0..3 {
@@ -131,34 +131,34 @@ impl Pair {
     }
 
     /// One frame.
-    fn send(&mut self, chance: &mut Chance) {
+    fn replicate_frame(&mut self, rng: &mut SimRng) {
         let written = self.follower.store().written();
         let start = if written == PhysicalOffset(0) { self.leader.view().log_start_for_empty_slave() } else { written };
-        self.restarts |= start != written;
-        let at = *self.connection.get_or_insert(start);
-        let max = match chance.below(4) {
-            0 => 1 + chance.below(20),
-            1 => 1 + chance.below(400),
-            _ => 1 + chance.below(64 << 10),
+        self.queues_may_restart |= start != written;
+        let at = *self.stream_offset.get_or_insert(start);
+        let max = match rng.below(4) {
+            0 => 1 + rng.below(20),
+            1 => 1 + rng.below(400),
+            _ => 1 + rng.below(64 << 10),
         };
         if let Some(bytes) = bytes_at(&self.leader, at, usize::try_from(max).unwrap()) {
             let end = at + bytes.len() as i64;
             let now = Millis(self.follower.now);
             assert_eq!(self.follower.store().append_raw(at, bytes, now), Ok(end));
-            self.connection = Some(end);
+            self.stream_offset = Some(end);
         }
     }
 
-    fn restart_leader(&mut self, chance: &mut Chance) {
-        let power = !self.restarts && chance.percent(50);
-        end(&mut self.leader, power, chance);
+    fn restart_leader(&mut self, rng: &mut SimRng) {
+        let power_loss = !self.queues_may_restart && rng.percent(50);
+        stop_or_crash(&mut self.leader, power_loss, rng);
         self.leader.open();
         let end = self.leader.store().written();
         assert!(end.0 >= self.leader.flushed, "what was flushed survives");
         self.lead_from(end);
-        self.connection = None;
+        self.stream_offset = None;
         if self.follower.store().written() > end {
-            self.cut_follower(end);
+            self.truncate_follower(end);
         }
         self.check_leader();
     }
@@ -166,22 +166,22 @@ impl Pair {
     /// The leader's log ends here; what it had behind that is gone.
     fn lead_from(&mut self, end: PhysicalOffset) {
         let kept = self.history.iter().take_while(|record| record.end <= end.0).count();
-        self.gone.extend(self.history.drain(kept..));
+        self.truncated.extend(self.history.drain(kept..));
         let first = self.leader.view().log_range().0;
-        self.leader.model = readable(&self.history, first.0, end.0);
+        self.leader.model = readable_records(&self.history, first.0, end.0);
         self.leader.flushed = self.leader.store().flushed().0;
     }
 
-    fn restart_follower(&mut self, chance: &mut Chance) {
-        let power = chance.percent(60);
-        end(&mut self.follower, power, chance);
+    fn restart_follower(&mut self, rng: &mut SimRng) {
+        let power_loss = rng.percent(60);
+        stop_or_crash(&mut self.follower, power_loss, rng);
         self.reopen_follower();
     }
 
     fn reopen_follower(&mut self) {
         self.follower.open();
         self.follower.store().follow_master();
-        self.connection = None;
+        self.stream_offset = None;
         let end = self.follower.store().written().0;
         assert!(end >= self.follower.flushed, "flushed up to {}, but the copy ends at {end}", self.follower.flushed);
         self.follower.flushed = self.follower.store().flushed().0;
@@ -189,72 +189,72 @@ impl Pair {
     }
 
     /// The follower becomes the leader, maybe before it has everything, and the leader follows it.
-    fn change_places(&mut self, chance: &mut Chance) {
+    fn swap_roles(&mut self, rng: &mut SimRng) {
         if self.follower.store().written().0 == 0 {
             return;
         }
-        if self.restarts {
+        if self.queues_may_restart {
             self.catch_up();
         }
-        self.connection = None;
-        if chance.percent(50) {
-            self.follower.follow();
+        self.stream_offset = None;
+        if rng.percent(50) {
+            self.follower.dispatch();
         }
-        let mut waits = !self.follower.store().lead();
-        while waits {
+        let mut is_waiting = !self.follower.store().lead();
+        while is_waiting {
             self.follower.collect_jobs();
-            assert!(!self.follower.outstanding.is_empty(), "something leads to the lead");
-            let jobs = self.follower.outstanding.len() as u64;
-            self.follower.run_job(usize::try_from(chance.below(jobs)).unwrap());
-            waits = !self.follower.store().is_leading();
+            assert!(!self.follower.pending_jobs.is_empty(), "something leads to the lead");
+            let jobs = self.follower.pending_jobs.len() as u64;
+            self.follower.run_job(usize::try_from(rng.below(jobs)).unwrap());
+            is_waiting = !self.follower.store().is_leading();
         }
         std::mem::swap(&mut self.leader, &mut self.follower);
         let end = self.leader.store().written();
         self.lead_from(end);
         // Records that the other one must not keep.
-        (0..chance.below(4)).for_each(|_| self.append(chance));
+        (0..rng.below(4)).for_each(|_| self.append(rng));
         self.follower.store().follow_master();
         if self.follower.store().written() > end {
-            self.cut_follower(end);
+            self.truncate_follower(end);
         }
         self.check_follower();
         self.check_leader();
     }
 
-    fn cut_follower(&mut self, to: PhysicalOffset) {
-        self.follower.store().cut_back(to).unwrap();
-        self.follower.settle();
+    fn truncate_follower(&mut self, to: PhysicalOffset) {
+        self.follower.store().truncate(to).unwrap();
+        self.follower.run_until_idle();
         self.follower.flushed = self.follower.flushed.min(to.0);
-        assert!(self.follower.events.iter().any(|event| matches!(event, Event::CutBack(end) if *end == to)));
+        assert!(self.follower.events.iter().any(|event| matches!(event, Event::Truncated(end) if *end == to)));
         assert_eq!(self.follower.store().written(), to);
     }
 
     /// Cuts the copy at any byte, maybe with a crash before it is done.
-    fn cut_somewhere(&mut self, chance: &mut Chance) {
+    fn truncate_at_random(&mut self, rng: &mut SimRng) {
         let (first, written) = self.follower.view().log_range();
-        if self.restarts || first == written {
+        if self.queues_may_restart || first == written {
             return;
         }
-        let to = first + i64::try_from(chance.below((written - first).unsigned_abs())).unwrap();
-        let file = to.0 - to.0 % crate::store::world::SEGMENT as i64;
+        let to = first + i64::try_from(rng.below((written - first).unsigned_abs())).unwrap();
+        let file_start = to.0 - to.0 % crate::store::world::LOG_FILE_BYTES as i64;
         let ends = self.history.iter().map(|record| record.end).filter(|end| *end <= to.0);
-        let expected = ends.max().unwrap_or(0).max(file);
-        self.follower.store().cut_back(to).unwrap();
-        self.connection = None;
-        if chance.percent(50) {
-            self.follower.settle();
+        let expected = ends.max().unwrap_or(0).max(file_start);
+        self.follower.store().truncate(to).unwrap();
+        self.stream_offset = None;
+        if rng.percent(50) {
+            self.follower.run_until_idle();
             assert_eq!(self.follower.store().written().0, expected);
             self.follower.flushed = expected;
         } else {
-            for _ in 0..chance.below(8) {
+            for _ in 0..rng.below(8) {
                 self.follower.collect_jobs();
-                if !self.follower.outstanding.is_empty() {
+                if !self.follower.pending_jobs.is_empty() {
                     self.follower.run_job(0);
                 }
             }
-            let crash = if chance.percent(60) { Crash::Power } else { Crash::Process };
+            let crash = if rng.percent(60) { Crash::Power } else { Crash::Process };
             self.follower.collect_jobs();
-            self.follower.crash_at_work(crash, chance);
+            self.follower.crash_during_jobs(crash, rng);
             self.follower.flushed = self.follower.flushed.min(expected);
             self.reopen_follower();
         }
@@ -262,29 +262,29 @@ impl Pair {
     }
 
     fn catch_up(&mut self) {
-        let mut chance = Chance::new(self.history.len() as u64);
+        let mut rng = SimRng::new(self.history.len() as u64);
         while self.follower.store().written() < self.leader.store().written() {
-            self.send(&mut chance);
+            self.replicate_frame(&mut rng);
         }
     }
 
     /// The follower has the leader's bytes below its end, and their queues and keys.
     fn check_follower(&mut self) {
-        self.follower.settle();
+        self.follower.run_until_idle();
         let (first, end) = self.follower.view().log_range();
         let mut at = first.max(self.leader.view().log_range().0);
         while at < end {
-            let copy = bytes_at(&self.follower, at, usize::try_from(end - at).unwrap()).unwrap();
-            assert!(bytes_at(&self.leader, at, copy.len()).unwrap() == copy, "the copy differs behind {at}");
-            at = at + copy.len() as i64;
+            let replica_bytes = bytes_at(&self.follower, at, usize::try_from(end - at).unwrap()).unwrap();
+            assert!(bytes_at(&self.leader, at, replica_bytes.len()).unwrap() == replica_bytes, "the copy differs behind {at}");
+            at = at + replica_bytes.len() as i64;
         }
-        self.follower.model = readable(&self.history, first.0, end.0);
-        check(&self.follower, &self.gone);
+        self.follower.model = readable_records(&self.history, first.0, end.0);
+        check(&self.follower, &self.truncated);
     }
 
     fn check_leader(&mut self) {
-        self.leader.settle();
-        check(&self.leader, &self.gone);
+        self.leader.run_until_idle();
+        check(&self.leader, &self.truncated);
     }
 
     fn converge(&mut self) {
@@ -294,30 +294,30 @@ impl Pair {
             self.check_follower();
             self.check_leader();
             self.follower.now += 30_000;
-            self.follower.settle();
+            self.follower.run_until_idle();
             self.follower.stop();
             self.reopen_follower();
         }
     }
 }
 
-fn end(world: &mut World, power: bool, chance: &mut Chance) {
-    if chance.percent(25) {
+fn stop_or_crash(world: &mut World, power_loss: bool, rng: &mut SimRng) {
+    if rng.percent(25) {
         world.stop();
     } else {
-        world.crash_at_work(if power { Crash::Power } else { Crash::Process }, chance);
+        world.crash_during_jobs(if power_loss { Crash::Power } else { Crash::Process }, rng);
     }
 }
 
 /// The store has its model, and nothing of what is gone.
-fn check(world: &World, gone: &[Stored]) {
+fn check(world: &World, truncated: &[StoredMessage]) {
     world.check();
     world.check_keys();
-    for record in gone.iter().filter(|record| world.model.iter().all(|there| there.key != record.key)) {
+    for record in truncated.iter().filter(|record| world.model.iter().all(|stored| stored.key != record.key)) {
         let key = KeyQuery {
             topic: &record.topic,
             key: &record.key,
-            tag: false,
+            is_tag: false,
             max: 64,
             begin: Millis(0),
             end: Millis(i64::MAX),

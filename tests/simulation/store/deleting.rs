@@ -7,58 +7,58 @@ use crate::disk::Crash;
 use crate::store::world::{World, path};
 
 /// Messages that recovery has to read at most when the queues are whole: those since the last time they were settled.
-const RECENT: u64 = 12;
+const REPLAYED_MAX: u64 = 12;
 
 /// Deletes topic `a` as a broker does that answers when this is safe.
 fn delete(world: &mut World) {
     world.store().delete_topic("a");
-    world.store().keep_deletions()(&world.disk.clone()).unwrap();
+    world.store().persist_deletions()(&world.disk.clone()).unwrap();
     world.model.retain(|message| message.topic != "a");
 }
 
 fn run_jobs(world: &mut World, jobs: u64) {
     for _ in 0..jobs {
-        world.follow();
+        world.dispatch();
         world.collect_jobs();
-        if !world.outstanding.is_empty() {
+        if !world.pending_jobs.is_empty() {
             world.run_job(0);
         }
     }
 }
 
 /// A topic is deleted beside another one, perhaps made again, and then the broker or the machine ends after so many jobs.
-fn check(crash: Crash, jobs: u64, is_made_again: bool) {
+fn check(crash: Crash, jobs: u64, is_recreated: bool) {
     let mut world = World::new(jobs, FlushDiskType::Async);
     let send = |world: &mut World, topic: &str, count: i32| {
-        (0..count).for_each(|number| drop(world.append_one(topic, number % 2, 300).unwrap()));
+        (0..count).for_each(|index| drop(world.append_one(topic, index % 2, 300).unwrap()));
     };
     (0..5).for_each(|_| ["a", "b"].into_iter().for_each(|topic| send(&mut world, topic, 10)));
-    world.settle();
+    world.run_until_idle();
     world.now += 30_000;
-    world.settle();
+    world.run_until_idle();
     // Some of its messages are behind the point where recovery begins.
     send(&mut world, "a", 4);
     send(&mut world, "b", 4);
-    world.follow();
+    world.dispatch();
     delete(&mut world);
     run_jobs(&mut world, jobs / 2);
-    if is_made_again {
+    if is_recreated {
         send(&mut world, "a", 3);
     }
     run_jobs(&mut world, jobs - jobs / 2);
     world.crash(crash);
-    let read = world.open_counting();
-    assert!(read <= RECENT, "{crash:?} after {jobs} jobs: {read} messages read again");
-    world.accept_end();
+    let replayed = world.open_and_count_replayed();
+    assert!(replayed <= REPLAYED_MAX, "{crash:?} after {jobs} jobs: {replayed} messages read again");
+    world.trim_model_to_log();
     world.check();
-    let rest = world.model.iter().filter(|message| message.topic == "a" && message.queue == 0).count();
-    assert_eq!(world.append_one("a", 0, 10).unwrap().queue_offset.0, i64::try_from(rest).unwrap());
+    let remaining = world.model.iter().filter(|message| message.topic == "a" && message.queue == 0).count();
+    assert_eq!(world.append_one("a", 0, 10).unwrap().queue_offset.0, i64::try_from(remaining).unwrap());
     world.now += 30_000;
-    world.settle();
+    world.run_until_idle();
     world.check();
     world.crash(Crash::Power);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     world.check();
 }
 
@@ -73,22 +73,22 @@ fn a_deleted_topic_does_not_come_back() {
 }
 
 #[test]
-fn queues_that_are_built_anew_renew_no_dates_of_the_log() {
+fn rebuilding_queues_keeps_modification_times_of_log_files() {
     let mut world = World::new(42, FlushDiskType::Async);
     (0..60).for_each(|_| drop(world.append_one("b", 0, 300).unwrap()));
     world.now += 30_000;
-    world.settle();
-    let dates = |world: &World| {
+    world.run_until_idle();
+    let modified_times = |world: &World| {
         let files = world.disk.list(&path("commitlog")).unwrap();
         files.iter().map(|file| file.modified_millis).take(2).collect::<Vec<_>>()
     };
-    let before = dates(&world);
+    let before = modified_times(&world);
     world.crash(Crash::Process);
     world.disk.remove_dir(&path("consumequeue/b")).unwrap();
     world.now += 3_600_000;
     world.disk.set_now(world.now);
-    assert!(world.open_counting() >= 60, "all of the log is read");
-    assert_eq!(dates(&world), before);
-    world.accept_end();
+    assert!(world.open_and_count_replayed() >= 60, "all of the log is read");
+    assert_eq!(modified_times(&world), before);
+    world.trim_model_to_log();
     world.check();
 }

@@ -6,7 +6,7 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::store::{AppendError, Error, Event};
 
 use crate::disk::Crash;
-use crate::store::world::{SEGMENT, World, path};
+use crate::store::world::{LOG_FILE_BYTES, World, path};
 
 const HOUR: i64 = 3_600_000;
 
@@ -15,15 +15,15 @@ fn is_poisoned(result: &Result<mqcontainer::store::Appended, AppendError>) -> bo
 }
 
 #[test]
-fn a_failed_sync_ends_all_writing_and_is_not_retried() {
+fn failed_fsync_poisons_the_store_and_is_not_retried() {
     let mut world = World::new(1, FlushDiskType::Sync);
     world.append_one("t", 0, 100).unwrap();
-    world.settle();
+    world.run_until_idle();
     let flushed = world.flushed;
     world.append_one("t", 0, 100).unwrap();
     world.disk.fail_syncs(1);
     world.collect_jobs();
-    while !world.outstanding.is_empty() {
+    while !world.pending_jobs.is_empty() {
         world.run_job(0);
     }
     assert!(world.events.iter().any(|event| matches!(event, Event::Failed(Error::Io { action: "sync", .. }))));
@@ -31,34 +31,34 @@ fn a_failed_sync_ends_all_writing_and_is_not_retried() {
     assert_eq!(world.flushed, flushed, "nothing was promised");
     let syncs = world.disk.syncs();
     world.now += 3 * HOUR;
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.disk.syncs(), syncs, "no sync is tried again");
     assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 1, "what was flushed stays readable, the rest unseen");
     world.crash(Crash::Power);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     world.check();
     world.append_one("t", 0, 100).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.check();
 }
 
 /// The writer has not waited for the job that was to make its file.
 #[test]
-fn a_late_job_that_makes_a_file_hides_no_failed_sync_from_producers() {
+fn late_create_job_does_not_hide_a_failed_fsync() {
     let mut world = World::new(1, FlushDiskType::Sync);
     world.append_one("t", 0, 3_000).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.append_one("t", 0, 3_000).unwrap();
     world.collect_jobs();
-    let late: Vec<_> = world.outstanding.extract_if(.., |job| job.device().is_none()).collect();
-    assert!(!late.is_empty(), "the next file is wanted");
+    let late_jobs: Vec<_> = world.pending_jobs.extract_if(.., |job| job.device().is_none()).collect();
+    assert!(!late_jobs.is_empty(), "the next file is wanted");
     world.run_job(0);
     let in_next_file = world.append_one("t", 0, 3_000).unwrap();
-    assert!(in_next_file.end.0.unsigned_abs() > SEGMENT);
-    world.outstanding.splice(0..0, late);
+    assert!(in_next_file.end.0.unsigned_abs() > LOG_FILE_BYTES);
+    world.pending_jobs.splice(0..0, late_jobs);
     world.disk.fail_syncs(1);
-    while !world.outstanding.is_empty() {
+    while !world.pending_jobs.is_empty() {
         world.run_job(0);
         world.collect_jobs();
     }
@@ -68,13 +68,13 @@ fn a_late_job_that_makes_a_file_hides_no_failed_sync_from_producers() {
 /// The kernel takes the pages of a failed sync for clean. The store that is opened again on the same machine finds the message in
 /// the page cache and makes it readable; then it must also reach the disk.
 #[test]
-fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
+fn pages_of_a_failed_fsync_are_rewritten_at_recovery() {
     for seed in 0..20 {
         let mut world = World::new(seed, FlushDiskType::Sync);
         world.append_one("t", 0, 1_500).unwrap();
         world.disk.fail_syncs(1);
         world.collect_jobs();
-        while !world.outstanding.is_empty() {
+        while !world.pending_jobs.is_empty() {
             world.run_job(0);
         }
         world.crash(Crash::Process);
@@ -88,7 +88,7 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
 }
 
 #[test]
-fn a_failed_write_ends_all_writing() {
+fn failed_write_poisons_the_store() {
     let mut world = World::new(2, FlushDiskType::Async);
     world.append_one("t", 0, 100).unwrap();
     world.disk.fail_writes(1);
@@ -96,20 +96,20 @@ fn a_failed_write_ends_all_writing() {
     assert!(is_poisoned(&world.append_one("t", 0, 100)));
     world.crash(Crash::Process);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     world.check();
 }
 
 #[test]
-fn a_full_disk_refuses_changes_nothing_and_recovers() {
-    for more in [0, 512, 1024, 2048] {
+fn full_disk_rejects_appends_without_side_effects_and_recovers() {
+    for free_bytes in [0, 512, 1024, 2048] {
         let mut world = World::new(3, FlushDiskType::Async);
         for _ in 0..3 {
             world.append_one("t", 0, 700).unwrap();
         }
         let written = world.store().written();
-        world.disk.limit_space(Some(more));
-        let batch = vec![vec![world.fresh("t", 0, 2000)], vec![world.fresh("t", 1, 2000)]];
+        world.disk.limit_space(Some(free_bytes));
+        let batch = vec![vec![world.unique_message("t", 0, 2000)], vec![world.unique_message("t", 1, 2000)]];
         for result in world.append(batch) {
             assert!(matches!(result, Err(AppendError::DiskFull(_))), "{result:?}");
         }
@@ -117,30 +117,30 @@ fn a_full_disk_refuses_changes_nothing_and_recovers() {
         // A crash right now must not bring the refused messages to life, nor one after shorter messages were written there.
         world.disk.limit_space(None);
         world.append_one("t", 0, 50).unwrap();
-        world.settle();
+        world.run_until_idle();
         world.check();
         world.crash(Crash::Process);
         world.open();
-        world.accept_end();
+        world.trim_model_to_log();
         assert_eq!(world.model.len(), 4);
         world.check();
     }
 }
 
 #[test]
-fn refused_messages_do_not_come_to_life_behind_a_later_one() {
+fn rejected_messages_do_not_reappear_after_recovery() {
     let mut world = World::new(8, FlushDiskType::Async);
     world.append_one("t", 0, 500).unwrap();
     // Room for one record and a half of three that are written at once.
     world.disk.limit_space(Some(1024));
-    let batch = (0..3).map(|_| vec![world.fresh("t", 0, 500)]).collect();
+    let batch = (0..3).map(|_| vec![world.unique_message("t", 0, 500)]).collect();
     assert!(world.append(batch).iter().all(|result| matches!(result, Err(AppendError::DiskFull(_)))));
     world.disk.limit_space(None);
     // As long as the first refused one: where it ends, the second one began.
     world.append_one("t", 0, 500).unwrap();
     world.crash(Crash::Process);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     assert_eq!(world.model.len(), 2);
     assert_eq!(world.store().written().0, world.model[1].end);
     world.check();
@@ -150,7 +150,7 @@ fn refused_messages_do_not_come_to_life_behind_a_later_one() {
 fn queues_that_cannot_be_written_wait_in_memory() {
     let mut world = World::new(4, FlushDiskType::Async);
     world.now += 10_000;
-    world.settle();
+    world.run_until_idle();
     // So many that they are worth a write of their own.
     for _ in 0..64 {
         world.append_one("t", 0, 10).unwrap();
@@ -158,9 +158,9 @@ fn queues_that_cannot_be_written_wait_in_memory() {
     // Only the units are due now, not the look at the disk's space, which would find nothing wrong.
     world.disk.limit_space(Some(0));
     world.now += 2_000;
-    world.follow();
+    world.dispatch();
     world.collect_jobs();
-    while !world.outstanding.is_empty() {
+    while !world.pending_jobs.is_empty() {
         world.run_job(0);
     }
     assert!(world.events.iter().any(|event| matches!(event, Event::DiskFull(true))));
@@ -168,14 +168,14 @@ fn queues_that_cannot_be_written_wait_in_memory() {
     world.check();
     world.disk.limit_space(None);
     world.now += 11_000;
-    world.settle();
+    world.run_until_idle();
     assert!(world.events.iter().any(|event| matches!(event, Event::DiskFull(false))));
     world.append_one("t", 0, 100).unwrap();
     world.now += 11_000;
-    world.settle();
+    world.run_until_idle();
     world.crash(Crash::Process);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     world.check();
     world.check_keys();
 }
@@ -186,38 +186,38 @@ fn many_queues(seed: u64) -> World {
     for queue in 0..100 {
         world.append_one("t", queue, 100).unwrap();
     }
-    world.settle();
+    world.run_until_idle();
     world
 }
 
 #[test]
-fn many_queues_become_durable_with_one_sync() {
+fn many_queues_become_durable_with_one_fsync() {
     let mut world = many_queues(9);
     world.now += 60_000;
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.disk.volume_syncs(), 1);
-    let known: Vec<_> =
-        (0..100).map(|queue| world.disk.durable(&path(&format!("consumequeue/t/{queue}/{:020}", 0)))).collect();
-    assert!(known.iter().all(Option::is_some), "a file of each queue survives");
+    let durable_files: Vec<_> =
+        (0..100).map(|queue| world.disk.durable_content(&path(&format!("consumequeue/t/{queue}/{:020}", 0)))).collect();
+    assert!(durable_files.iter().all(Option::is_some), "a file of each queue survives");
     world.crash(Crash::Power);
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     assert_eq!(world.model.len(), 100);
     world.check();
 }
 
 #[test]
-fn a_failed_sync_of_many_queues_ends_all_writing() {
+fn failed_fsync_of_many_queues_poisons_the_store() {
     let mut world = many_queues(10);
     world.now += 60_000;
-    world.follow();
+    world.dispatch();
     world.collect_jobs();
     // The log's own sync is done before the queues may be settled.
     while world.disk.volume_syncs() == 0 && world.store().poisoned().is_none() {
-        if world.outstanding.is_empty() {
+        if world.pending_jobs.is_empty() {
             world.collect_jobs();
         }
-        assert!(!world.outstanding.is_empty(), "the queues are never settled");
+        assert!(!world.pending_jobs.is_empty(), "the queues are never settled");
         world.disk.fail_volume_syncs(1);
         world.run_job(0);
     }
@@ -226,46 +226,46 @@ fn a_failed_sync_of_many_queues_ends_all_writing() {
 }
 
 #[test]
-fn a_disk_above_the_warning_level_refuses_until_it_is_below() {
+fn appends_are_rejected_while_disk_usage_is_above_the_warning_level() {
     let mut world = World::new(5, FlushDiskType::Async);
-    world.disk.report_used(Some(0.95));
-    world.settle();
+    world.disk.set_used_ratio(Some(0.95));
+    world.run_until_idle();
     assert!(matches!(world.append_one("t", 0, 100), Err(AppendError::DiskFull(_))));
-    world.disk.report_used(Some(0.5));
+    world.disk.set_used_ratio(Some(0.5));
     world.now += 10_000;
-    world.settle();
+    world.run_until_idle();
     world.append_one("t", 0, 100).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.check();
 }
 
 #[test]
-fn expired_files_go_with_all_that_points_into_them() {
+fn expired_log_files_are_deleted_with_their_queue_and_index_entries() {
     let mut world = World::new(6, FlushDiskType::Async);
-    for number in 0..60 {
-        world.append_one("t", number % 2, 1000).unwrap();
-        world.settle();
+    for index in 0..60 {
+        world.append_one("t", index % 2, 1000).unwrap();
+        world.run_until_idle();
     }
     // One queue gets no more messages, and must keep its number.
     world.now += 100 * HOUR;
     world.disk.set_now(world.now);
     for _ in 0..10 {
         world.append_one("t", 0, 1000).unwrap();
-        world.settle();
+        world.run_until_idle();
     }
     world.now += 20_000;
-    world.settle();
-    let logs = |world: &World| world.disk.paths().iter().filter(|p| p.starts_with(path("commitlog"))).count();
-    let before = logs(&world);
-    world.disk.report_used(Some(0.8));
+    world.run_until_idle();
+    let log_file_count = |world: &World| world.disk.paths().iter().filter(|p| p.starts_with(path("commitlog"))).count();
+    let before = log_file_count(&world);
+    world.disk.set_used_ratio(Some(0.8));
     for _ in 0..3 {
         world.now += 10_000;
-        world.settle();
+        world.run_until_idle();
     }
-    assert!(world.events.iter().any(|event| matches!(event, Event::Deleted { segments: 1.., .. })));
-    assert!(logs(&world) < before);
+    assert!(world.events.iter().any(|event| matches!(event, Event::SegmentsDeleted { segments: 1.., .. })));
+    assert!(log_file_count(&world) < before);
     let usage = world.view().usage();
-    assert!(usage.first.0 > 0 && usage.first.0 % i64::try_from(SEGMENT).unwrap() == 0);
+    assert!(usage.log_start.0 > 0 && usage.log_start.0 % i64::try_from(LOG_FILE_BYTES).unwrap() == 0);
     world.check();
     world.check_keys();
     assert_eq!(world.view().queue_range("t", QueueId(1)).max.0, 30);
@@ -274,68 +274,68 @@ fn expired_files_go_with_all_that_points_into_them() {
     for crash in [Crash::Process, Crash::Power] {
         world.crash(crash);
         world.open();
-        world.accept_end();
+        world.trim_model_to_log();
         world.check();
         world.append_one("t", 1, 100).unwrap();
         world.now += 30_000;
-        world.settle();
+        world.run_until_idle();
         world.check();
     }
 }
 
 #[test]
-fn an_operator_has_expired_files_deleted_at_any_hour() {
+fn manual_deletion_of_expired_files_ignores_delete_when() {
     let mut world = World::new(21, FlushDiskType::Async);
     for _ in 0..40 {
         world.append_one("t", 0, 1000).unwrap();
-        world.settle();
+        world.run_until_idle();
     }
     world.now += 100 * HOUR;
     world.disk.set_now(world.now);
     world.append_one("t", 0, 1000).unwrap();
-    world.settle();
+    world.run_until_idle();
     for _ in 0..3 {
         world.now += 10_000;
-        world.settle();
+        world.run_until_idle();
     }
-    assert_eq!(world.view().usage().first.0, 0, "no hour of deleteWhen, enough space");
+    assert_eq!(world.view().usage().log_start.0, 0, "no hour of deleteWhen, enough space");
     world.store().delete_expired();
-    world.settle();
-    assert!(world.view().usage().first.0 > 0);
+    world.run_until_idle();
+    assert!(world.view().usage().log_start.0 > 0);
     world.check();
 }
 
 #[test]
-fn an_operator_has_queue_files_without_messages_deleted() {
+fn manual_cleanup_deletes_obsolete_queue_files() {
     let mut world = World::new(22, FlushDiskType::Async);
     for _ in 0..80 {
         world.append_one("t", 0, 1000).unwrap();
-        world.settle();
+        world.run_until_idle();
     }
     world.now += 30_000;
-    world.settle();
+    world.run_until_idle();
     world.stop();
     // Retention was ended between the log and the queues.
-    for number in 0..4 {
-        let file = format!("commitlog/{:020}", number * SEGMENT);
+    for index in 0..4 {
+        let file = format!("commitlog/{:020}", index * LOG_FILE_BYTES);
         world.disk.remove(&path(&file)).unwrap();
     }
     world.open();
-    world.accept_end();
+    world.trim_model_to_log();
     let files = |world: &World| {
         let queue = path("consumequeue/t/0");
         world.disk.paths().iter().filter(|file| file.starts_with(&queue)).count()
     };
     let before = files(&world);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(files(&world), before, "nobody looks at them unasked");
     world.store().clean_queues();
-    world.settle();
+    world.run_until_idle();
     let first = world.view().queue_range("t", QueueId(0)).min.0;
     let gone = usize::try_from(first).unwrap() / 16;
     assert!(gone > 0 && before - files(&world) == gone, "{before} files, {first} messages gone");
     world.check();
     world.append_one("t", 0, 100).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.check();
 }

@@ -3,34 +3,34 @@
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::headers::offset::Boundary;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{GetStatus, KeyQuery, Patience, Read, ReadRequest};
+use mqcontainer::store::{GetStatus, KeyQuery, ReadMode, ReadResult, ReadRequest};
 
 use crate::store::world::{World, message};
 
-fn read(world: &World, from: i64, max_messages: usize, max_bytes: usize, tag: Option<i64>) -> Read {
-    let wanted = |code: i64| Some(code) == tag;
+fn read(world: &World, from: i64, max_messages: usize, max_bytes: usize, tag: Option<i64>) -> ReadResult {
+    let matches_tag = |code: i64| Some(code) == tag;
     let request = ReadRequest {
         topic: "t",
         queue: QueueId(0),
         from: QueueOffset(from),
         max_messages,
         max_bytes,
-        filter: tag.is_some().then_some(&wanted as _),
+        filter: tag.is_some().then_some(&matches_tag as _),
     };
-    world.view().read(&request, Patience::MayBlock).unwrap()
+    world.view().read(&request, ReadMode::Blocking).unwrap()
 }
 
 /// Ten messages, the numbers 0 to 9, stored at 1,000 ms distance two at a time; tags x and y by turns.
-fn ten(world: &mut World, written: bool) {
-    for number in 0..10u8 {
-        let tag = if number % 2 == 0 { "x" } else { "y" };
-        world.append(vec![vec![message("t", 0, &[number; 100], &format!("TAGS\u{1}{tag}\u{2}"))]])[0].as_ref().unwrap();
-        world.follow();
-        if number % 2 == 1 {
+fn append_ten_messages(world: &mut World, write_to_disk: bool) {
+    for index in 0..10u8 {
+        let tag = if index % 2 == 0 { "x" } else { "y" };
+        world.append(vec![vec![message("t", 0, &[index; 100], &format!("TAGS\u{1}{tag}\u{2}"))]])[0].as_ref().unwrap();
+        world.dispatch();
+        if index % 2 == 1 {
             world.now += 1_000;
         }
-        if written {
-            world.settle();
+        if write_to_disk {
+            world.run_until_idle();
         }
     }
 }
@@ -41,11 +41,11 @@ fn check(world: &World, from: i64, expected: (GetStatus, i64, usize)) {
 }
 
 #[test]
-fn statuses_are_java_s() {
+fn get_statuses_match_java() {
     let mut world = World::new(20, FlushDiskType::Async);
     check(&world, 0, (GetStatus::NoMessageInQueue, 0, 0));
     check(&world, 5, (GetStatus::NoMessageInQueue, 0, 0));
-    ten(&mut world, false);
+    append_ten_messages(&mut world, false);
     check(&world, -1, (GetStatus::OffsetTooSmall, 0, 0));
     check(&world, 0, (GetStatus::Found, 10, 10));
     check(&world, 9, (GetStatus::Found, 10, 1));
@@ -55,10 +55,10 @@ fn statuses_are_java_s() {
 
 #[test]
 fn limits_and_filters_hold_in_memory_and_in_files() {
-    for written in [false, true] {
+    for write_to_disk in [false, true] {
         let mut world = World::new(21, FlushDiskType::Async);
-        ten(&mut world, written);
-        let found = |read: Read| (read.status, read.next.0, read.messages.len());
+        append_ten_messages(&mut world, write_to_disk);
+        let found = |read: ReadResult| (read.status, read.next.0, read.messages.len());
         assert_eq!(found(read(&world, 0, 3, 1 << 20, None)), (GetStatus::Found, 3, 3));
         assert_eq!(found(read(&world, 0, 32, 500, None)), (GetStatus::Found, 2, 2));
         assert_eq!(found(read(&world, 0, 32, 1, None)), (GetStatus::Found, 1, 1), "one message is always given");
@@ -70,13 +70,13 @@ fn limits_and_filters_hold_in_memory_and_in_files() {
 }
 
 #[test]
-fn messages_are_shown_only_when_they_are_durable() {
+fn sync_flush_messages_are_visible_only_when_durable() {
     let mut world = World::new(22, FlushDiskType::Sync);
-    ten(&mut world, false);
+    append_ten_messages(&mut world, false);
     check(&world, 0, (GetStatus::NoMessageInQueue, 0, 0));
-    assert_eq!(world.view().record_at(PhysicalOffset(0), Patience::MayBlock).unwrap(), None);
+    assert_eq!(world.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap(), None);
     assert!(world.arrivals.is_empty());
-    world.settle();
+    world.run_until_idle();
     check(&world, 0, (GetStatus::Found, 10, 10));
     let offsets: Vec<i64> = world.arrivals.iter().map(|arrival| arrival.queue_offset.0).collect();
     assert_eq!(offsets, (0..10).collect::<Vec<i64>>());
@@ -85,57 +85,57 @@ fn messages_are_shown_only_when_they_are_durable() {
 #[test]
 fn a_record_is_found_where_it_starts_and_nowhere_else() {
     let mut world = World::new(23, FlushDiskType::Async);
-    ten(&mut world, true);
+    append_ten_messages(&mut world, true);
     let view = world.view();
     for message in &world.model {
-        let record = view.record_at(PhysicalOffset(message.physical), Patience::MayBlock).unwrap().unwrap();
-        assert_eq!(i64::try_from(record.len()).unwrap(), message.end - message.physical);
+        let record = view.record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking).unwrap().unwrap();
+        assert_eq!(i64::try_from(record.len()).unwrap(), message.end - message.physical_offset);
     }
-    for nowhere in [-1, 1, 4, world.model[3].physical + 8, world.model[9].end, i64::MAX] {
-        assert_eq!(view.record_at(PhysicalOffset(nowhere), Patience::MayBlock).unwrap(), None, "{nowhere}");
+    for invalid_offset in [-1, 1, 4, world.model[3].physical_offset + 8, world.model[9].end, i64::MAX] {
+        assert_eq!(view.record_at(PhysicalOffset(invalid_offset), ReadMode::Blocking).unwrap(), None, "{invalid_offset}");
     }
 }
 
 #[test]
-fn times_lead_to_messages_as_in_java() {
+fn offset_lookup_by_time_matches_java() {
     let mut world = World::new(24, FlushDiskType::Async);
     let start = world.now;
-    let at = |world: &World, time: i64, boundary| {
-        world.view().offset_by_time("t", QueueId(0), Millis(start + time), boundary, Patience::MayBlock).unwrap().0
+    let offset_at = |world: &World, time: i64, boundary| {
+        world.view().offset_by_time("t", QueueId(0), Millis(start + time), boundary, ReadMode::Blocking).unwrap().0
     };
-    assert_eq!((at(&world, 0, Boundary::Lower), at(&world, 0, Boundary::Upper)), (0, 0));
-    ten(&mut world, true);
+    assert_eq!((offset_at(&world, 0, Boundary::Lower), offset_at(&world, 0, Boundary::Upper)), (0, 0));
+    append_ten_messages(&mut world, true);
     // Numbers 0, 1 at 0 ms; 2, 3 at 1,000 ms; ...; 8, 9 at 4,000 ms.
     for (time, lower, upper) in
         [(-1, 0, 0), (0, 0, 1), (1, 2, 1), (1_000, 2, 3), (2_500, 6, 5), (4_000, 8, 9), (4_001, 10, 9)]
     {
-        assert_eq!((at(&world, time, Boundary::Lower), at(&world, time, Boundary::Upper)), (lower, upper), "{time}");
+        assert_eq!((offset_at(&world, time, Boundary::Lower), offset_at(&world, time, Boundary::Upper)), (lower, upper), "{time}");
     }
 }
 
 #[test]
-fn tags_keys_and_ids_lead_to_records() {
+fn records_are_found_by_tag_key_and_unique_id() {
     let mut world = World::new(25, FlushDiskType::Async);
     let properties = "UNIQ_KEY\u{1}ID1\u{2}KEYS\u{1}a b\u{2}TAGS\u{1}blue\u{2}";
     world.append(vec![vec![message("t", 0, b"1", properties)], vec![message("t", 0, b"2", "KEYS\u{1}b\u{2}")]]);
     let find = |world: &World, key: &str, tag: bool| {
-        let query = KeyQuery { topic: "t", key, tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
+        let query = KeyQuery { topic: "t", key, is_tag: tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
         world.view().query_key(&query).unwrap().records.len()
     };
-    for written in [false, true] {
-        world.follow();
-        if written {
+    for write_to_disk in [false, true] {
+        world.dispatch();
+        if write_to_disk {
             world.now += 300;
-            world.settle();
+            world.run_until_idle();
         }
         let found = [("ID1", false), ("a", false), ("b", false), ("blue", true), ("blue", false), ("c", false)]
             .map(|(key, tag)| find(&world, key, tag));
-        assert_eq!(found, [1, 1, 2, 1, 0, 0], "written {written}");
+        assert_eq!(found, [1, 1, 2, 1, 0, 0], "written {write_to_disk}");
     }
 }
 
 #[test]
-fn half_messages_have_no_place_in_a_queue() {
+fn half_messages_get_no_queue_offset() {
     let mut world = World::new(26, FlushDiskType::Async);
     let mut half = message("t", 0, b"half", "");
     half.sys_flag = 4;
@@ -149,7 +149,7 @@ fn half_messages_have_no_place_in_a_queue() {
     );
     let offsets: Vec<i64> = appended.iter().map(|result| result.as_ref().unwrap().queue_offset.0).collect();
     assert_eq!(offsets, [0, 0, 1]);
-    world.follow();
+    world.dispatch();
     check(&world, 0, (GetStatus::Found, 2, 2));
 }
 
@@ -159,9 +159,9 @@ fn delayed_messages_carry_their_due_time() {
     let now = world.now;
     for (level, delay) in [("1", 1_000), ("3", 10_000), ("9", 10_000)] {
         world.append(vec![vec![message("SCHEDULE_TOPIC_XXXX", 0, b"x", &format!("DELAY\u{1}{level}\u{2}"))]]);
-        world.follow();
+        world.dispatch();
         let last = QueueOffset(world.view().queue_range("SCHEDULE_TOPIC_XXXX", QueueId(0)).max.0 - 1);
-        let unit = world.view().queue_unit("SCHEDULE_TOPIC_XXXX", QueueId(0), last, Patience::CachedOnly).unwrap();
+        let unit = world.view().queue_unit("SCHEDULE_TOPIC_XXXX", QueueId(0), last, ReadMode::CacheOnly).unwrap();
         assert_eq!(unit.unwrap().tags_code, now + delay, "level {level}");
     }
 }

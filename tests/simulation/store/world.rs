@@ -12,25 +12,25 @@ use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::store::{
-    Append, AppendError, Appended, Arrival, Error, Event, GetStatus, Job, KeyQuery, NewMessage, Options, Patience,
+    Append, AppendError, Appended, Arrival, Error, Event, GetStatus, Job, KeyQuery, NewMessage, Options, ReadMode,
     Progress, ReadRequest, Store, View,
 };
 
-use crate::disk::{Chance, Crash, SimDisk};
+use crate::disk::{SimRng, Crash, SimDisk};
 
-pub const SEGMENT: u64 = 8192;
-pub const QUEUE_FILE: u64 = 20 * 16;
+pub const LOG_FILE_BYTES: u64 = 8192;
+pub const QUEUE_FILE_BYTES: u64 = 20 * 16;
 pub const ROOT: &str = "/store";
 /// Who ends at work has made fewer changes to the disk.
-const CHANGES_MAX: u64 = 16;
+const WRITES_BEFORE_CRASH_MAX: u64 = 16;
 
 pub fn options(flush: FlushDiskType) -> Options {
     let root = PathBuf::from(ROOT);
     let store = StoreOptions {
         commit_log: root.join("commitlog"),
         root,
-        commit_log_file_bytes: SEGMENT,
-        consume_queue_file_bytes: QUEUE_FILE,
+        commit_log_file_bytes: LOG_FILE_BYTES,
+        consume_queue_file_bytes: QUEUE_FILE_BYTES,
         max_message_bytes: 4000,
         check_crc_on_recover: true,
         lmq: false,
@@ -88,15 +88,15 @@ pub fn message(topic: &str, queue: i32, body: &[u8], properties: &str) -> NewMes
 
 /// A message that was given a place.
 #[derive(Clone, Debug)]
-pub struct Stored {
+pub struct StoredMessage {
     pub topic: String,
     pub queue: i32,
-    pub offset: i64,
-    pub physical: i64,
+    pub queue_offset: i64,
+    pub physical_offset: i64,
     pub end: i64,
     pub body: Vec<u8>,
     pub key: String,
-    pub time: i64,
+    pub store_time: i64,
 }
 
 /// Everything of one run.
@@ -106,35 +106,35 @@ pub struct World {
     pub store: Option<Store>,
     pub now: i64,
     /// How much of that the wall clock was set forward.
-    pub stepped: i64,
+    pub clock_step: i64,
     /// What the log must hold, in its order.
-    pub model: Vec<Stored>,
+    pub model: Vec<StoredMessage>,
     /// What the owner was told to be durable.
     pub flushed: i64,
-    pub outstanding: Vec<Job>,
+    pub pending_jobs: Vec<Job>,
     pub arrivals: Vec<Arrival>,
     pub events: Vec<Event>,
-    pub bodies: u64,
+    pub message_counter: u64,
 }
 
 impl World {
     pub fn new(seed: u64, flush: FlushDiskType) -> World {
-        World::with(seed, options(flush))
+        World::with_options(seed, options(flush))
     }
 
-    pub fn with(seed: u64, options: Options) -> World {
+    pub fn with_options(seed: u64, options: Options) -> World {
         let mut world = World {
             disk: SimDisk::new(seed),
             options,
             store: None,
             now: 1_700_000_000_000,
-            stepped: 0,
+            clock_step: 0,
             model: Vec::new(),
             flushed: 0,
-            outstanding: Vec::new(),
+            pending_jobs: Vec::new(),
             arrivals: Vec::new(),
             events: Vec::new(),
-            bodies: 0,
+            message_counter: 0,
         };
         world.open();
         world
@@ -149,7 +149,7 @@ impl World {
     }
 
     /// Opens and returns the number of records that recovery read.
-    pub fn open_counting(&mut self) -> u64 {
+    pub fn open_and_count_replayed(&mut self) -> u64 {
         let progress = Progress::default();
         self.store = Some(self.open_with(&progress).expect("the store opens"));
         progress.records()
@@ -157,12 +157,12 @@ impl World {
 
     fn open_with(&self, progress: &Progress) -> Result<Store, Error> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        Store::open(self.options.clone(), disk, self.both(), progress)
+        Store::open(self.options.clone(), disk, self.clocks(), progress)
     }
 
     /// Appends one message alone.
     pub fn append_one(&mut self, topic: &str, queue: i32, len: usize) -> Result<Appended, AppendError> {
-        let message = self.fresh(topic, queue, len);
+        let message = self.unique_message(topic, queue, len);
         self.append(vec![vec![message]]).remove(0)
     }
 
@@ -186,26 +186,26 @@ impl World {
             assert_eq!(appended.physical.len(), batch.len());
             for (message, physical) in batch.iter().zip(&appended.physical) {
                 let queue = (message.topic.to_string(), message.queue.0);
-                let same = |m: &&Stored| m.queue == queue.1 && m.topic == queue.0;
-                let offset = self.model.iter().rev().find(same).map_or(0, |newest| newest.offset + 1);
+                let is_same_queue = |m: &&StoredMessage| m.queue == queue.1 && m.topic == queue.0;
+                let offset = self.model.iter().rev().find(is_same_queue).map_or(0, |newest| newest.queue_offset + 1);
                 let properties = std::str::from_utf8(&message.properties).unwrap();
                 let key = mqcontainer::protocol::properties::get(properties, "KEYS").unwrap_or_default().to_owned();
                 let size = self.size_at(*physical);
-                self.model.push(Stored {
+                self.model.push(StoredMessage {
                     topic: queue.0,
                     queue: queue.1,
-                    offset,
-                    physical: physical.0,
+                    queue_offset: offset,
+                    physical_offset: physical.0,
                     end: physical.0 + size,
                     body: message.body.to_vec(),
                     key,
-                    time: self.now,
+                    store_time: self.now,
                 });
             }
             let last = self.model.last().unwrap();
             assert_eq!(appended.end.0, last.end);
             let first = &self.model[self.model.len() - batch.len()];
-            assert_eq!(appended.queue_offset.0, first.offset, "numbers go on where the queue ended");
+            assert_eq!(appended.queue_offset.0, first.queue_offset, "numbers go on where the queue ended");
         }
         results
     }
@@ -222,57 +222,57 @@ impl World {
     }
 
     /// Messages with distinct bodies.
-    pub fn fresh(&mut self, topic: &str, queue: i32, len: usize) -> NewMessage {
-        self.bodies += 1;
-        let number = self.bodies;
-        let mut body = format!("{number}:").into_bytes();
+    pub fn unique_message(&mut self, topic: &str, queue: i32, len: usize) -> NewMessage {
+        self.message_counter += 1;
+        let sequence = self.message_counter;
+        let mut body = format!("{sequence}:").into_bytes();
         body.resize(len.max(body.len()), b'x');
-        message(topic, queue, &body, &format!("TAGS\u{1}tag{}\u{2}KEYS\u{1}key{number}\u{2}", number % 3))
+        message(topic, queue, &body, &format!("TAGS\u{1}tag{}\u{2}KEYS\u{1}key{sequence}\u{2}", sequence % 3))
     }
 
-    pub fn follow(&mut self) {
+    pub fn dispatch(&mut self) {
         let mut arrivals = std::mem::take(&mut self.arrivals);
-        self.store().follow(&mut arrivals);
+        self.store().reput(&mut arrivals);
         self.arrivals = arrivals;
         let store = self.store.as_ref().unwrap();
         assert!(store.flushed() <= store.written());
         assert!(store.confirmed() <= store.written());
     }
 
-    fn both(&self) -> Now {
-        Now { wall: Millis(self.now), steady: Moment(self.now - self.stepped) }
+    fn clocks(&self) -> Now {
+        Now { wall: Millis(self.now), steady: Moment(self.now - self.clock_step) }
     }
 
     /// Takes new jobs without running them.
     pub fn collect_jobs(&mut self) {
-        let now = self.both();
+        let now = self.clocks();
         let jobs = self.store().jobs(now);
-        self.outstanding.extend(jobs);
+        self.pending_jobs.extend(jobs);
     }
 
     pub fn run_job(&mut self, index: usize) {
-        let job = self.outstanding.swap_remove(index);
+        let job = self.pending_jobs.swap_remove(index);
         let done = job.run(&self.disk.clone());
         let now = Millis(self.now);
         let events = self.store().complete(done, now);
         for event in &events {
-            if let Event::Flushed(upto) = event {
-                assert!(upto.0 >= self.flushed, "flushed never goes back");
-                self.flushed = upto.0;
+            if let Event::Flushed(flushed_to) = event {
+                assert!(flushed_to.0 >= self.flushed, "flushed never goes back");
+                self.flushed = flushed_to.0;
             }
         }
         self.events.extend(events);
     }
 
     /// Runs everything that is due until nothing is.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         for _ in 0..200 {
-            self.follow();
+            self.dispatch();
             self.collect_jobs();
-            if self.outstanding.is_empty() {
+            if self.pending_jobs.is_empty() {
                 return;
             }
-            while !self.outstanding.is_empty() {
+            while !self.pending_jobs.is_empty() {
                 self.run_job(0);
             }
         }
@@ -282,20 +282,20 @@ impl World {
     pub fn crash(&mut self, crash: Crash) {
         self.disk.crash(crash);
         self.store = None;
-        self.outstanding.clear();
+        self.pending_jobs.clear();
     }
 
     /// Ends in the midst of its jobs: each has done a part of its work.
-    pub fn crash_at_work(&mut self, crash: Crash, chance: &mut Chance) {
-        for job in std::mem::take(&mut self.outstanding) {
-            self.disk.end_within(chance.below(CHANGES_MAX), |disk| drop(job.run(disk)));
+    pub fn crash_during_jobs(&mut self, crash: Crash, rng: &mut SimRng) {
+        for job in std::mem::take(&mut self.pending_jobs) {
+            self.disk.crash_after_changes(rng.below(WRITES_BEFORE_CRASH_MAX), |disk| drop(job.run(disk)));
         }
         self.crash(crash);
     }
 
     /// Ends while it opens, after some of that.
-    pub fn crash_in_recovery(&mut self, crash: Crash, chance: &mut Chance) {
-        self.disk.end_within(chance.below(CHANGES_MAX), |_| drop(self.try_open()));
+    pub fn crash_in_recovery(&mut self, crash: Crash, rng: &mut SimRng) {
+        self.disk.crash_after_changes(rng.below(WRITES_BEFORE_CRASH_MAX), |_| drop(self.try_open()));
         self.crash(crash);
     }
 
@@ -303,9 +303,9 @@ impl World {
     pub fn stop(&mut self) {
         self.store().drain();
         for _ in 0..200 {
-            self.follow();
+            self.dispatch();
             self.collect_jobs();
-            while !self.outstanding.is_empty() {
+            while !self.pending_jobs.is_empty() {
                 self.run_job(0);
             }
             if self.store().is_drained() {
@@ -313,16 +313,16 @@ impl World {
             }
         }
         assert!(self.store().is_drained(), "the store drains");
-        let now = self.both();
+        let now = self.clocks();
         let job = self.store().stopping(now);
-        self.outstanding.push(job);
+        self.pending_jobs.push(job);
         self.run_job(0);
         assert!(matches!(self.events.last(), Some(Event::Stopped)));
         self.store = None;
     }
 
     /// After an opening: the log holds a prefix of the model that reaches at least to what was flushed; the rest is forgotten.
-    pub fn accept_end(&mut self) {
+    pub fn trim_model_to_log(&mut self) {
         let end = self.store().written().0;
         assert!(end >= self.flushed, "flushed up to {}, but the log ends at {end}", self.flushed);
         self.model.retain(|message| message.end <= end);
@@ -332,16 +332,16 @@ impl World {
     /// The store holds exactly the model.
     pub fn check(&self) {
         let view = self.view();
-        let first = view.usage().first.0;
-        let mut queues: BTreeMap<(&str, i32), Vec<&Stored>> = BTreeMap::new();
+        let first = view.usage().log_start.0;
+        let mut queues: BTreeMap<(&str, i32), Vec<&StoredMessage>> = BTreeMap::new();
         for message in self.model.iter() {
             queues.entry((&message.topic, message.queue)).or_default().push(message);
         }
         for ((topic, queue), messages) in &queues {
             let range = view.queue_range(topic, QueueId(*queue));
-            assert_eq!(range.max.0, messages.last().unwrap().offset + 1, "end of {topic} {queue}");
-            let readable: Vec<_> = messages.iter().filter(|message| message.physical >= first).collect();
-            let min = readable.first().map_or(range.max.0, |message| message.offset);
+            assert_eq!(range.max.0, messages.last().unwrap().queue_offset + 1, "end of {topic} {queue}");
+            let readable: Vec<_> = messages.iter().filter(|message| message.physical_offset >= first).collect();
+            let min = readable.first().map_or(range.max.0, |message| message.queue_offset);
             assert_eq!(range.min.0, min, "beginning of {topic} {queue}");
             self.check_queue(&view, topic, *queue, &readable);
         }
@@ -353,10 +353,10 @@ impl World {
         }
     }
 
-    fn check_queue(&self, view: &View, topic: &str, queue: i32, messages: &[&&Stored]) {
-        let mut from = messages.first().map_or(0, |message| message.offset);
-        let mut rest = messages.iter();
-        while from < messages.last().map_or(0, |message| message.offset + 1) {
+    fn check_queue(&self, view: &View, topic: &str, queue: i32, messages: &[&&StoredMessage]) {
+        let mut from = messages.first().map_or(0, |message| message.queue_offset);
+        let mut remaining = messages.iter();
+        while from < messages.last().map_or(0, |message| message.queue_offset + 1) {
             let request = ReadRequest {
                 topic,
                 queue: QueueId(queue),
@@ -365,40 +365,40 @@ impl World {
                 max_bytes: 1 << 20,
                 filter: None,
             };
-            let read = view.read(&request, Patience::MayBlock).unwrap();
+            let read = view.read(&request, ReadMode::Blocking).unwrap();
             assert_eq!(read.status, GetStatus::Found, "{topic} {queue} from {from}");
             for bytes in &read.messages {
                 let record = RecordView::parse(bytes, BodyCrc::Check).unwrap();
-                let expected = rest.next().unwrap();
-                assert_eq!(record.queue_offset.0, expected.offset);
-                assert_eq!(record.physical_offset.0, expected.physical);
-                assert_eq!(record.body, expected.body, "{topic} {queue} {}", expected.offset);
+                let expected = remaining.next().unwrap();
+                assert_eq!(record.queue_offset.0, expected.queue_offset);
+                assert_eq!(record.physical_offset.0, expected.physical_offset);
+                assert_eq!(record.body, expected.body, "{topic} {queue} {}", expected.queue_offset);
                 assert_eq!(record.topic, topic);
                 assert_eq!(record.property("KEYS").unwrap_or_default(), expected.key);
-                assert_eq!(record.store_timestamp.0, expected.time);
+                assert_eq!(record.store_timestamp.0, expected.store_time);
             }
             assert_eq!(read.next.0, from + i64::try_from(read.messages.len()).unwrap());
             from = read.next.0;
         }
-        assert!(rest.next().is_none(), "{topic} {queue}: all read");
+        assert!(remaining.next().is_none(), "{topic} {queue}: all read");
     }
 
     /// Every message of the model is found by its key.
     pub fn check_keys(&self) {
         let view = self.view();
-        let first = view.usage().first.0;
-        for message in self.model.iter().filter(|message| message.physical >= first && !message.key.is_empty()) {
+        let first = view.usage().log_start.0;
+        for message in self.model.iter().filter(|message| message.physical_offset >= first && !message.key.is_empty()) {
             let query = KeyQuery {
                 topic: &message.topic,
                 key: &message.key,
-                tag: false,
+                is_tag: false,
                 max: 64,
                 begin: Millis(0),
                 end: Millis(i64::MAX),
             };
             let found = view.query_key(&query).unwrap();
             let positions: Vec<i64> = found.records.iter().map(|bytes| position_of(bytes)).collect();
-            assert_eq!(positions, [message.physical], "{} {}", message.topic, message.key);
+            assert_eq!(positions, [message.physical_offset], "{} {}", message.topic, message.key);
         }
     }
 }
@@ -408,17 +408,17 @@ fn position_of(bytes: &[u8]) -> i64 {
 }
 
 /// A random batch.
-pub fn random_batches(world: &mut World, chance: &mut Chance) -> Vec<Vec<NewMessage>> {
+pub fn random_batches(world: &mut World, rng: &mut SimRng) -> Vec<Vec<NewMessage>> {
     let topics = ["alpha", "%RETRY%beta", "gamma-topic"];
-    let appends = 1 + chance.below(6);
+    let appends = 1 + rng.below(6);
     (0..appends)
         .map(|_| {
-            let topic = topics[usize::try_from(chance.below(3)).unwrap()];
-            let queue = i32::try_from(chance.below(3)).unwrap();
-            let messages = if chance.percent(20) { 1 + chance.below(4) } else { 1 };
-            let len = if chance.percent(5) { 3000 } else { 10 + chance.below(300) };
+            let topic = topics[usize::try_from(rng.below(3)).unwrap()];
+            let queue = i32::try_from(rng.below(3)).unwrap();
+            let messages = if rng.percent(20) { 1 + rng.below(4) } else { 1 };
+            let len = if rng.percent(5) { 3000 } else { 10 + rng.below(300) };
             let len = if messages > 1 { len.min(400) } else { len };
-            (0..messages).map(|_| world.fresh(topic, queue, usize::try_from(len).unwrap())).collect()
+            (0..messages).map(|_| world.unique_message(topic, queue, usize::try_from(len).unwrap())).collect()
         })
         .collect()
 }

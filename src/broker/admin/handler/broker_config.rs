@@ -32,7 +32,7 @@ impl Core {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body)
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
-        let (config, changes) = self.turn.config.update(text).map_err(refused)?;
+        let (config, changes) = self.turn.config.update(text).map_err(config_update_error)?;
         // Not with any other key: the file may have other voters than the group. And also when the value is in force here already: this member may have
         // been told before it led.
         if ["dLegerPeers", "raft.learners"].iter().any(|key| text.contains(key)) {
@@ -47,26 +47,26 @@ impl Core {
             self.turn.reconfigure(Arc::new(config));
             actions.push(Action::Reconfigure { config: Arc::clone(&self.turn.config) });
             // The container dials members whom it does not know yet, and starts this broker with these settings should it fail.
-            actions.push(Action::Announce);
+            actions.push(Action::RegisterTopics);
         }
         if self.turn.config.requests.permission != permission {
-            self.catalogue.topics.touch(now);
+            self.metadata.topics.bump_version(now);
         }
-        self.answers.config_file.updated(to, changes, actions);
-        Ok(Outcome::Later)
+        self.responses.config_file.on_update(to, changes, actions);
+        Ok(Outcome::Deferred)
     }
 
     /// GET_BROKER_CONFIG: every key with its value, as properties. (Java's changes the configuration while it shows it.)
-    pub(crate) fn show_config(&self) -> Command {
+    pub(crate) fn get_config(&self) -> Command {
         let mut text = String::new();
         for (key, value) in self.turn.config.effective() {
-            let wrote = writeln!(text, "{key}={value}");
-            debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+            let write_result = writeln!(text, "{key}={value}");
+            debug_assert!(write_result.is_ok(), "writing into a String does not fail");
         }
         let version = json::to_java(&self.config_version);
-        let mut answer = Command { body: text.into_bytes().into(), ..ok() };
-        BrokerConfigResponse { version: &String::from_utf8_lossy(&version) }.encode(&mut answer.ext);
-        answer
+        let mut response = Command { body: text.into_bytes().into(), ..ok() };
+        BrokerConfigResponse { version: &String::from_utf8_lossy(&version) }.encode(&mut response.ext);
+        response
     }
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn all_delay_offsets(schedule: &Schedule) -> Command {
 }
 
 /// Java accepts any key it has a setter for; here a request is refused when a part of it would have no effect.
-fn refused(errors: Errors) -> Error {
+fn config_update_error(errors: Errors) -> Error {
     let reason = errors.to_string();
     if errors.is_black_listed() { Error::ConfigForbidden { reason } } else { Error::InvalidParameter { reason } }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::action::{Action, Cleaning};
+use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::context::Turn;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::Stats;
@@ -13,7 +13,7 @@ use crate::broker::engine::request::ok;
 use crate::broker::requests::Outcome;
 
 /// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
-pub(crate) fn clean(turn: &Turn, cleaning: Cleaning, actions: &mut Vec<Action>) -> Outcome {
+pub(crate) fn clean(turn: &Turn, cleaning: CleanupTarget, actions: &mut Vec<Action>) -> Outcome {
     tracing::info!(broker = %turn.identity, ?cleaning, "cleaning asked for");
     actions.push(Action::Clean(cleaning));
     ok().into()
@@ -27,7 +27,7 @@ pub(crate) fn clean_unused_topics(
     actions: &mut Vec<Action>,
 ) -> Outcome {
     let in_use = |topic: &Arc<str>| {
-        let is_known = catalogue.topics.get(topic).is_some() || catalogue.is_closed(turn, topic);
+        let is_known = catalogue.topics.get(topic).is_some() || catalogue.is_being_deleted(turn, topic);
         is_known || catalogue.is_system_topic(topic) || topic_name::is_lmq(topic)
     };
     let unused: Vec<Arc<str>> = turn.view.topics().into_iter().filter(|topic| !in_use(topic)).collect();

@@ -9,17 +9,17 @@ use crate::protocol::body::consume_queue::{ConsumeQueueData, ConsumeQueueUnits};
 use crate::protocol::command::Command;
 use crate::protocol::headers::stats_admin::ConsumeQueueRequest;
 use crate::protocol::ids::{QueueId, QueueOffset};
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
 use super::stats::StatsQuery;
 use crate::broker::engine::request::ok_json;
 
 /// Units of one answer at most, whatever is asked for.
-const UNITS_MAX: i64 = 10_000;
+const ENTRIES_MAX: i64 = 10_000;
 
 /// The units to be read, and all of the answer but them.
 #[derive(Clone, Debug, PartialEq)]
-pub struct UnitsQuery {
+pub struct ConsumeQueueQuery {
     topic: String,
     queue: QueueId,
     first: QueueOffset,
@@ -36,8 +36,8 @@ pub(crate) fn consume_queue(
 ) -> Result<Query, Error> {
     let header = ConsumeQueueRequest::decode(&command.ext)?;
     let (topic, queue) = (header.topic, header.queue_id);
-    let known = catalogue.topics.get(topic).map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
-    if !known.is_some_and(|queues| (0..queues).contains(&queue.0)) {
+    let queue_count = catalogue.topics.get(topic).map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
+    if !queue_count.is_some_and(|queues| (0..queues).contains(&queue.0)) {
         return Err(Error::Failed { reason: format!("{queue}@{topic} is not exist!") });
     }
     let range = turn.view.queue_range(topic, queue);
@@ -54,17 +54,17 @@ pub(crate) fn consume_queue(
     }
     let first = if header.index < 0 { range.max.0.saturating_add(header.index) } else { header.index };
     let first = QueueOffset(first).max(range.min);
-    let count = i64::from(header.count).min(UNITS_MAX).min(range.max.0 - first.0).max(0);
-    let query = UnitsQuery { topic: topic.to_owned(), queue, first, count, body };
-    Ok(Query::Stats(StatsQuery::Units(query)))
+    let count = i64::from(header.count).min(ENTRIES_MAX).min(range.max.0 - first.0).max(0);
+    let query = ConsumeQueueQuery { topic: topic.to_owned(), queue, first, count, body };
+    Ok(Query::Stats(StatsQuery::ConsumeQueue(query)))
 }
 
-impl UnitsQuery {
+impl ConsumeQueueQuery {
     /// Reads the units and answers.
-    pub(crate) fn run(&self, view: &View, patience: Patience) -> Result<Command, ReadError> {
+    pub(crate) fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         let mut body = self.body.clone();
-        for number in 0..self.count {
-            let Some(unit) = view.queue_unit(&self.topic, self.queue, self.first + number, patience)? else { break };
+        for index in 0..self.count {
+            let Some(unit) = view.queue_unit(&self.topic, self.queue, self.first + index, read_mode)? else { break };
             body.queue_data.push(ConsumeQueueData {
                 physic_offset: unit.physical.0,
                 physic_size: unit.size,

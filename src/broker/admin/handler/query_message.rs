@@ -16,7 +16,7 @@ use crate::protocol::headers::offset::{
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
-use crate::store::{KeyQuery, Patience, ReadError, View};
+use crate::store::{KeyQuery, ReadMode, ReadError, View};
 
 /// Messages a query for a unique key returns at most (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;
@@ -30,7 +30,7 @@ pub struct KeyLookup {
     topic: Arc<str>,
     key: Arc<str>,
     /// By tag instead of by key (`indexType` T, since 5.5).
-    tag: bool,
+    by_tag: bool,
     messages_max: usize,
     begin: Millis,
     end: Millis,
@@ -42,7 +42,7 @@ pub enum Query {
     /// VIEW_MESSAGE_BY_ID.
     Message {
         /// Where it starts.
-        at: PhysicalOffset,
+        physical_offset: PhysicalOffset,
     },
     /// QUERY_MESSAGE.
     Key(KeyLookup),
@@ -72,7 +72,7 @@ pub enum Query {
 pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
     let ext = &command.ext;
     let query = match command.code {
-        request::VIEW_MESSAGE_BY_ID => Query::Message { at: ViewMessageRequest::decode(ext)?.offset },
+        request::VIEW_MESSAGE_BY_ID => Query::Message { physical_offset: ViewMessageRequest::decode(ext)?.offset },
         request::QUERY_MESSAGE => Query::Key(key_query(turn, &QueryMessageRequest::decode(ext)?)),
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
@@ -96,12 +96,12 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
 
 fn key_query(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
     let limit = usize::try_from(turn.config.requests.query_messages).unwrap_or(usize::MAX);
-    let asked = usize::try_from(header.max_num).unwrap_or(0);
-    let messages_max = if header.unique_key_query { UNIQUE_KEY_MESSAGES_MAX } else { asked };
+    let requested = usize::try_from(header.max_num).unwrap_or(0);
+    let messages_max = if header.unique_key_query { UNIQUE_KEY_MESSAGES_MAX } else { requested };
     KeyLookup {
         topic: header.topic.into(),
         key: header.key.into(),
-        tag: header.index_type == Some(TAG_INDEX),
+        by_tag: header.index_type == Some(TAG_INDEX),
         messages_max: messages_max.min(limit),
         begin: header.begin_timestamp,
         end: header.end_timestamp,
@@ -114,40 +114,40 @@ impl Query {
     /// # Errors
     /// [`ReadError::WouldBlock`] when the page cache does not hold what is needed and `patience` forbids to wait; the
     /// caller runs the query again where it may.
-    pub fn run(&self, view: &View, patience: Patience) -> Result<Command, ReadError> {
+    pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            Query::Message { at } => Ok(match view.record_at(*at, patience)? {
+            Query::Message { physical_offset: at } => Ok(match view.record_at(*at, read_mode)? {
                 Some(record) => Command { body: record.into(), ..ok() },
                 None => Error::Failed { reason: format!("can not find message by the offset, {at}") }.to_response(),
             }),
-            Query::Key(query) => by_key(view, query, patience),
+            Query::Key(query) => query_by_key(view, query, read_mode),
             Query::OffsetByTime { topic, queue, time, boundary } => {
-                let offset = view.offset_by_time(topic, *queue, *time, *boundary, patience)?;
-                let mut answer = ok();
-                OffsetResponse { offset }.encode(&mut answer.ext);
-                Ok(answer)
+                let offset = view.offset_by_time(topic, *queue, *time, *boundary, read_mode)?;
+                let mut response = ok();
+                OffsetResponse { offset }.encode(&mut response.ext);
+                Ok(response)
             }
             Query::EarliestStoreTime { topic, queue } => {
                 let first = view.queue_range(topic, *queue).min;
-                let timestamp = view.store_time(topic, *queue, first, patience)?.unwrap_or(Millis(-1));
-                let mut answer = ok();
-                EarliestStoreTimeResponse { timestamp }.encode(&mut answer.ext);
-                Ok(answer)
+                let timestamp = view.store_time(topic, *queue, first, read_mode)?.unwrap_or(Millis(-1));
+                let mut response = ok();
+                EarliestStoreTimeResponse { timestamp }.encode(&mut response.ext);
+                Ok(response)
             }
-            Query::Stats(query) => query.run(view, patience),
+            Query::Stats(query) => query.run(view, read_mode),
         }
     }
 }
 
-fn by_key(view: &View, lookup: &KeyLookup, patience: Patience) -> Result<Command, ReadError> {
-    if patience == Patience::CachedOnly {
+fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<Command, ReadError> {
+    if read_mode == ReadMode::CacheOnly {
         // An index is spread over its file; somewhere the device will be needed.
         return Err(ReadError::WouldBlock);
     }
-    let KeyLookup { topic, key, tag, messages_max, begin, end } = lookup;
-    let query = KeyQuery { topic, key, tag: *tag, max: *messages_max, begin: *begin, end: *end };
+    let KeyLookup { topic, key, by_tag: tag, messages_max, begin, end } = lookup;
+    let query = KeyQuery { topic, key, is_tag: *tag, max: *messages_max, begin: *begin, end: *end };
     let found = view.query_key(&query)?;
-    let mut answer = if found.records.is_empty() {
+    let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();
         Error::NotFound { reason }.to_response()
     } else {
@@ -157,6 +157,6 @@ fn by_key(view: &View, lookup: &KeyLookup, patience: Patience) -> Result<Command
         index_last_update_timestamp: found.index_last_update_time,
         index_last_update_offset: found.index_last_update_offset,
     }
-    .encode(&mut answer.ext);
-    Ok(answer)
+    .encode(&mut response.ext);
+    Ok(response)
 }

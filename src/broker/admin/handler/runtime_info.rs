@@ -21,9 +21,9 @@ use super::stats::StatsQuery;
 const VERSION: &str = "V5_5_0";
 
 #[derive(Default)]
-struct Table(BTreeMap<String, String>);
+struct RuntimeInfoTable(BTreeMap<String, String>);
 
-impl Table {
+impl RuntimeInfoTable {
     fn put(&mut self, key: &str, value: impl Display) {
         self.0.insert(key.to_owned(), value.to_string());
     }
@@ -31,11 +31,11 @@ impl Table {
 
 /// Gathers the table; the time of the oldest message may have to be read from disk.
 pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
-    let mut table = Table::default();
+    let mut table = RuntimeInfoTable::default();
     put_identity(turn, &mut table);
     put_counts(stats, turn, &mut table);
     put_store(turn, &mut table);
-    put_queues(turn, &mut table);
+    put_thread_pool_queues(turn, &mut table);
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
         let end = turn.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
         table.put(&format!("scheduleMessageOffset_{level}"), format_args!("{next},{end}"));
@@ -43,7 +43,7 @@ pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Q
     Query::Stats(StatsQuery::Runtime(KvTable { table: table.0 }))
 }
 
-fn put_identity(turn: &Turn, table: &mut Table) {
+fn put_identity(turn: &Turn, table: &mut RuntimeInfoTable) {
     table.put("brokerActive", true);
     table.put("brokerVersionDesc", VERSION);
     table.put("bootTimestamp", turn.started.wall);
@@ -51,34 +51,34 @@ fn put_identity(turn: &Turn, table: &mut Table) {
     table.put("startAcceptSendRequestTimeStamp", 0);
 }
 
-fn put_counts(stats: &Stats, turn: &Turn, table: &mut Table) {
+fn put_counts(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     let (stats, now) = (&stats, turn.time.steady);
-    let mornings = stats.mornings();
+    let daily_totals = stats.daily_totals();
     let latency = stats.put_latency_last_minute();
-    table.put("msgPutTotalYesterdayMorning", mornings.put_yesterday);
-    table.put("msgPutTotalTodayMorning", mornings.put_today);
+    table.put("msgPutTotalYesterdayMorning", daily_totals.put_yesterday);
+    table.put("msgPutTotalTodayMorning", daily_totals.put_today);
     table.put("msgPutTotalTodayNow", stats.put.total());
-    table.put("msgGetTotalYesterdayMorning", mornings.got_yesterday);
-    table.put("msgGetTotalTodayMorning", mornings.got_today);
-    table.put("msgGetTotalTodayNow", stats.got.total());
-    table.put("putTps", rates(stats.rates(now, |totals: &Totals| totals.put)));
-    table.put("getFoundTps", rates(stats.rates(now, |totals: &Totals| totals.found)));
-    table.put("getMissTps", rates(stats.rates(now, |totals: &Totals| totals.missed)));
-    table.put("getTotalTps", rates(stats.rates(now, |totals: &Totals| totals.found + totals.missed)));
-    table.put("getTransferredTps", rates(stats.rates(now, |totals: &Totals| totals.got)));
+    table.put("msgGetTotalYesterdayMorning", daily_totals.delivered_yesterday);
+    table.put("msgGetTotalTodayMorning", daily_totals.delivered_today);
+    table.put("msgGetTotalTodayNow", stats.delivered.total());
+    table.put("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
+    table.put("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));
+    table.put("getMissTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_missed)));
+    table.put("getTotalTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)));
+    table.put("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
     table.put("putMessageTimesTotal", stats.put.total());
     table.put("putMessageFailedTimes", stats.put_failed);
     table.put("putMessageSizeTotal", stats.put_bytes);
-    table.put("putMessageAverageSize", double(ratio(stats.put_bytes, stats.put.total())));
+    table.put("putMessageAverageSize", format_double(ratio(stats.put_bytes, stats.put.total())));
     table.put("putMessageEntireTimeMax", stats.put_latency().max_millis);
-    table.put("putMessageDistributeTime", distribution(latency));
+    table.put("putMessageDistributeTime", format_distribution(latency));
     table.put("putLatency99", format_args!("{:.2}", latency.quantile(0.99)));
     table.put("putLatency999", format_args!("{:.2}", latency.quantile(0.999)));
     table.put("getMessageEntireTimeMax", 0);
     table.put("dispatchMaxBuffer", 0);
 }
 
-fn put_store(turn: &Turn, table: &mut Table) {
+fn put_store(turn: &Turn, table: &mut RuntimeInfoTable) {
     let usage = turn.view.usage();
     let log = turn.config.store.commit_log.display();
     table.put("dispatchBehindBytes", usage.dispatch_behind_bytes);
@@ -87,12 +87,12 @@ fn put_store(turn: &Turn, table: &mut Table) {
     table.put("remainHowManyDataToFlush", human_bytes(usage.flush_behind_bytes.unsigned_abs()));
     let (total, free) = (human_bytes(usage.disk.total), human_bytes(usage.disk.available));
     table.put("commitLogDirCapacity", format_args!("Total : {total}, Free : {free}."));
-    table.put("commitLogDiskRatio", double(usage.disk_used_ratio));
-    table.put(&format!("commitLogDiskRatio_{log}"), double(usage.disk_used_ratio));
-    table.put("consumeQueueDiskRatio", double(usage.queues_disk_used_ratio));
-    table.put("commitLogMinOffset", usage.first);
+    table.put("commitLogDiskRatio", format_double(usage.disk_used_ratio));
+    table.put(&format!("commitLogDiskRatio_{log}"), format_double(usage.disk_used_ratio));
+    table.put("consumeQueueDiskRatio", format_double(usage.queues_disk_used_ratio));
+    table.put("commitLogMinOffset", usage.log_start);
     table.put("commitLogMaxOffset", usage.written);
-    let wheel = turn.view.timers().unwrap_or_default();
+    let wheel = turn.view.timer_metrics().unwrap_or_default();
     table.put("timerReadBehind", wheel.dequeue_lag_millis / 1_000);
     table.put("timerOffsetBehind", wheel.enqueue_lag);
     table.put("timerCongestNum", wheel.all.waiting.max(0));
@@ -101,7 +101,7 @@ fn put_store(turn: &Turn, table: &mut Table) {
 }
 
 /// Requests of all kinds share one mailbox here, which is empty while the broker decides: nothing waits by kind.
-fn put_queues(turn: &Turn, table: &mut Table) {
+fn put_thread_pool_queues(turn: &Turn, table: &mut RuntimeInfoTable) {
     let (send, pull) = (turn.config.requests.send_queue, turn.config.requests.pull_queue);
     let shared = turn.config.limits.inflight_requests;
     let pools = [("send", send), ("pull", pull), ("litePull", pull), ("query", shared), ("ack", shared)];
@@ -115,12 +115,12 @@ fn put_queues(turn: &Turn, table: &mut Table) {
 }
 
 /// Per second over 10 s, 60 s and 600 s, as readers split it.
-fn rates([ten, minute, ten_minutes]: [f64; 3]) -> String {
-    format!("{} {} {}", double(ten), double(minute), double(ten_minutes))
+fn format_rates([ten_seconds, minute, ten_minutes]: [f64; 3]) -> String {
+    format!("{} {} {}", format_double(ten_seconds), format_double(minute), format_double(ten_minutes))
 }
 
 /// As Java writes a double of everyday size: always with a point.
-fn double(value: f64) -> String {
+fn format_double(value: f64) -> String {
     format!("{value:?}")
 }
 
@@ -137,7 +137,7 @@ fn format_runtime(millis: i64) -> String {
 }
 
 /// `StoreStatsService.putMessageDistributeTimeToString`.
-fn distribution(latency: &PutLatency) -> String {
+fn format_distribution(latency: &PutLatency) -> String {
     const NAMES: [&str; PUT_MILLIS_BOUNDS.len() + 1] = [
         "[<=0ms]",
         "[0~10ms]",
@@ -178,14 +178,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_javas() {
+    fn values_are_formatted_as_in_java() {
         let mut latency = PutLatency::default();
         [0, 3, 10, 9_999, 60_000].into_iter().for_each(|millis| latency.add(millis));
         let counts = "[<=0ms]:1 [0~10ms]:1 [10~50ms]:1 [50~100ms]:0 [100~200ms]:0 [200~500ms]:0 [500ms~1s]:0 [1~2s]:0 \
             [2~3s]:0 [3~4s]:0 [4~5s]:0 [5~10s]:1 [10s~]:1 ";
-        assert_eq!(distribution(&latency), counts);
+        assert_eq!(format_distribution(&latency), counts);
         assert_eq!(format_runtime(90_061_500), "[ 1 days, 1 hours, 1 minutes, 1 seconds ]");
         assert_eq!([0, 1023, 1024, 1536, 5 << 30].map(human_bytes), ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "5.0 GiB"]);
-        assert_eq!(rates([0.0, 1.5, 100.0]), "0.0 1.5 100.0");
+        assert_eq!(format_rates([0.0, 1.5, 100.0]), "0.0 1.5 100.0");
     }
 }

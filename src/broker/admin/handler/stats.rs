@@ -25,9 +25,9 @@ use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRe
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
-use crate::store::{Patience, ReadError, View};
+use crate::store::{ReadMode, ReadError, View};
 
-use super::consume_queue::UnitsQuery;
+use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;
 
@@ -48,7 +48,7 @@ pub enum StatsQuery {
         queues: Vec<(MessageQueue, TopicOffset, QueueOffset)>,
     },
     /// QUERY_CONSUME_QUEUE.
-    Units(UnitsQuery),
+    ConsumeQueue(ConsumeQueueQuery),
     /// GET_BROKER_RUNTIME_INFO: the time of the oldest message.
     Runtime(KvTable),
 }
@@ -58,39 +58,39 @@ impl StatsQuery {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] when the page cache does not hold what is needed and `patience` forbids to wait.
-    pub fn run(&self, view: &View, patience: Patience) -> Result<Command, ReadError> {
+    pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
             StatsQuery::Topic(body) => {
                 let mut body = body.clone();
                 for (queue, offset) in &mut body.offset_table {
-                    let time = time_at(view, queue, offset.max_offset - 1, patience)?;
+                    let time = store_time_at(view, queue, offset.max_offset - 1, read_mode)?;
                     offset.last_update_timestamp = time.unwrap_or(0);
                 }
                 Ok(ok_json(&body))
             }
             StatsQuery::Group(body) => {
                 let mut body = body.clone();
-                add_times(view, &mut body, patience)?;
+                fill_last_timestamps(view, &mut body, read_mode)?;
                 Ok(ok_json(&body))
             }
             StatsQuery::Groups(body) => {
                 let mut body = body.clone();
                 for stats in body.consume_stats_list.iter_mut().flat_map(BTreeMap::values_mut).flatten() {
-                    add_times(view, stats, patience)?;
+                    fill_last_timestamps(view, stats, read_mode)?;
                 }
                 Ok(ok_json(&body))
             }
             StatsQuery::TimeSpan { now, queues } => {
                 let span = |(queue, range, consumed): &(MessageQueue, TopicOffset, QueueOffset)| {
-                    time_span(view, *now, queue, *range, *consumed, patience)
+                    time_span(view, *now, queue, *range, *consumed, read_mode)
                 };
                 let spans: Result<Vec<_>, ReadError> = queues.iter().map(span).collect();
                 Ok(ok_json(&ConsumeTimeSpan { consume_time_span_set: spans? }))
             }
-            StatsQuery::Units(query) => query.run(view, patience),
+            StatsQuery::ConsumeQueue(query) => query.run(view, read_mode),
             StatsQuery::Runtime(body) => {
                 let mut body = body.clone();
-                let earliest = view.earliest_store_time(patience)?.unwrap_or(Millis(-1));
+                let earliest = view.earliest_store_time(read_mode)?.unwrap_or(Millis(-1));
                 body.table.insert("earliestMessageTimeStamp".to_owned(), earliest.to_string());
                 Ok(ok_json(&body))
             }
@@ -99,19 +99,19 @@ impl StatsQuery {
 }
 
 /// The time of the message consumed last in each queue; 0 when none was or it is gone.
-fn add_times(view: &View, stats: &mut ConsumeStats, patience: Patience) -> Result<(), ReadError> {
+fn fill_last_timestamps(view: &View, stats: &mut ConsumeStats, read_mode: ReadMode) -> Result<(), ReadError> {
     for (queue, offset) in &mut stats.offset_table {
-        let time = time_at(view, queue, offset.consumer_offset - 1, patience)?;
+        let time = store_time_at(view, queue, offset.consumer_offset - 1, read_mode)?;
         offset.last_timestamp = time.unwrap_or(0);
     }
     Ok(())
 }
 
-fn time_at(view: &View, queue: &MessageQueue, offset: i64, patience: Patience) -> Result<Option<i64>, ReadError> {
+fn store_time_at(view: &View, queue: &MessageQueue, offset: i64, read_mode: ReadMode) -> Result<Option<i64>, ReadError> {
     if offset < 0 {
         return Ok(None);
     }
-    let time = view.store_time(&queue.topic, QueueId(queue.queue_id), QueueOffset(offset), patience)?;
+    let time = view.store_time(&queue.topic, QueueId(queue.queue_id), QueueOffset(offset), read_mode)?;
     Ok(time.map(|time| time.0))
 }
 
@@ -121,9 +121,9 @@ fn time_span(
     queue: &MessageQueue,
     range: TopicOffset,
     consumed: QueueOffset,
-    patience: Patience,
+    read_mode: ReadMode,
 ) -> Result<QueueTimeSpan, ReadError> {
-    let time = |offset| time_at(view, queue, offset, patience).map(|time| time.unwrap_or(-1));
+    let time = |offset| store_time_at(view, queue, offset, read_mode).map(|time| time.unwrap_or(-1));
     let min_time_stamp = time(range.min_offset)?;
     let mut span = QueueTimeSpan {
         consume_time_stamp: if consumed.0 > 0 { time(consumed.0 - 1)? } else { min_time_stamp },
@@ -133,7 +133,7 @@ fn time_span(
         min_time_stamp,
     };
     if consumed.0 < range.max_offset {
-        let next = time_at(view, queue, consumed.0.max(range.min_offset), patience)?;
+        let next = store_time_at(view, queue, consumed.0.max(range.min_offset), read_mode)?;
         span.delay_time = next.map_or(0, |next| now.0.saturating_sub(next));
     }
     Ok(span)
@@ -150,7 +150,7 @@ pub(crate) fn topic_stats(
     let (_, config) = catalogue.topic(topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
-        offset_table: (0..queues).map(|number| (queue(turn, topic, number), range(turn, topic, number))).collect(),
+        offset_table: (0..queues).map(|queue_id| (queue(turn, topic, queue_id), range(turn, topic, queue_id))).collect(),
         topic_put_tps: tps_per_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
     Ok(Query::Stats(StatsQuery::Topic(body)))
@@ -198,7 +198,7 @@ fn topics_to_report(
 }
 
 /// GET_BROKER_CONSUME_STATS: progress of every group, of all topics or only of ordered ones.
-pub(crate) fn consume_stats_of_all(
+pub(crate) fn broker_consume_stats(
     catalogue: &Catalogue,
     clients: &Clients,
     consumption: &Consumption,
@@ -237,16 +237,16 @@ fn add_progress(
     topic: &str,
     queues: i32,
 ) {
-    for number in 0..queues {
-        let committed = consumption.offsets.get(topic, group, QueueId(number)).unwrap_or_default();
-        let pulled = consumption.offsets.pull_position(topic, group, QueueId(number)).unwrap_or_default();
-        let reached = OffsetWrapper {
-            broker_offset: turn.view.queue_range(topic, QueueId(number)).max.0,
+    for queue_id in 0..queues {
+        let committed = consumption.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
+        let pulled = consumption.offsets.pull_position(topic, group, QueueId(queue_id)).unwrap_or_default();
+        let offsets = OffsetWrapper {
+            broker_offset: turn.view.queue_range(topic, QueueId(queue_id)).max.0,
             consumer_offset: committed.0,
             last_timestamp: 0,
             pull_offset: pulled.max(committed).0,
         };
-        progress.offset_table.insert(queue(turn, topic, number), reached);
+        progress.offset_table.insert(queue(turn, topic, queue_id), offsets);
     }
     progress.consume_tps += tps_per_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
 }
@@ -261,9 +261,9 @@ pub(crate) fn consume_time_span(
     let header = ConsumeTimeSpanRequest::decode(&command.ext)?;
     let topic = header.topic;
     let (_, config) = catalogue.topic(topic)?;
-    let queues = (0..config.write_queue_nums).map(|number| {
-        let consumed = consumption.offsets.get(topic, header.group, QueueId(number)).unwrap_or(QueueOffset(-1));
-        (queue(turn, topic, number), range(turn, topic, number), consumed)
+    let queues = (0..config.write_queue_nums).map(|queue_id| {
+        let consumed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
+        (queue(turn, topic, queue_id), range(turn, topic, queue_id), consumed)
     });
     Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
 }
@@ -306,7 +306,7 @@ pub(crate) fn producer_table(clients: &Clients) -> Command {
     let info = |member: &Member| ProducerInfo {
         client_id: member.client_id.to_string(),
         language: member.language,
-        last_update_timestamp: member.heard.wall.0,
+        last_update_timestamp: member.last_heartbeat.wall.0,
         remote_ip: member.remote.to_string(),
         version: member.version,
     };

@@ -24,8 +24,8 @@ use crate::broker::lite;
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::{OffsetSearch, ResetTarget};
-use crate::broker::pull::handler::{moved, read_again};
-use crate::broker::responses::Answer;
+use crate::broker::pull::handler::{offset_reset_response, read_again};
+use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::protocol::body::progress::{ConsumerStatusBody, ResetOffsetBody};
 use crate::protocol::codes::{request, response, version};
@@ -53,10 +53,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let header = ResetOffsetRequest::decode(&command.ext)?;
-        let (topic, config) = self.catalogue.topic(header.topic)?;
-        let (group, _) = self.catalogue.group(header.group)?;
+        let (topic, config) = self.metadata.topic(header.topic)?;
+        let (group, _) = self.metadata.group(header.group)?;
         // POP is loaded once everything that earlier leaders have acknowledged is in the queues. Until then a skip would miss those messages.
-        if self.leadership.may_lag(&self.turn) && self.pops.leases().is_none() {
+        if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
         let queue = header.queue_id.filter(|queue| queue.0 >= 0);
@@ -71,7 +71,7 @@ impl Core {
             queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
             time: Some(header.timestamp).filter(|time| time.0 >= 0),
         };
-        if lite::handler::admin::is_bound(&self.catalogue, group, topic) {
+        if lite::handler::admin::is_bound(&self.metadata, group, topic) {
             return lite::handler::admin::reset_offsets(search, queue.is_some(), actions);
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
@@ -82,16 +82,16 @@ impl Core {
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                     return Err(Error::Failed { reason });
                 }
-                self.move_group(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
+                self.apply_offset_reset(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
             }
             _ if search.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
             _ => actions.push(Action::FindOffsets { search: Box::new(search) }),
         }
-        Ok(Outcome::Later)
+        Ok(Outcome::Deferred)
     }
 
     /// The offsets of an INVOKE_BROKER_TO_RESET_OFFSET were found.
-    pub(in crate::broker) fn offsets_found(
+    pub(in crate::broker) fn on_reset_offsets_found(
         &mut self,
         now: Millis,
         search: &OffsetSearch,
@@ -102,8 +102,8 @@ impl Core {
         let is_current =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
-            self.catalogue.topic(&search.topic)?;
-            self.catalogue.group(&search.group)?;
+            self.metadata.topic(&search.topic)?;
+            self.metadata.group(&search.group)?;
             match offsets.iter().all(is_current) && !self.turn.is_slave() {
                 true => Ok(offsets),
                 false => {
@@ -113,13 +113,13 @@ impl Core {
         });
         let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
         match checked {
-            Ok(offsets) => self.move_group(now, search, target, &offsets, actions),
+            Ok(offsets) => self.apply_offset_reset(now, search, target, &offsets, actions),
             Err(error) => actions.push(Action::Reply { to: search.to, response: error.to_response() }),
         }
     }
 
     /// Moves the group and answers when its offsets are on disk; its waiting pulls learn at once.
-    fn move_group(
+    fn apply_offset_reset(
         &mut self,
         now: Millis,
         search: &OffsetSearch,
@@ -130,7 +130,7 @@ impl Core {
         let OffsetSearch { to, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "group moved by an administrator");
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        RetryTopics::of(self).moving_group(&pair, target, offsets);
+        RetryTopics::new(self).before_offset_reset(&pair, target, offsets);
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
@@ -138,13 +138,13 @@ impl Core {
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {
-                Some(offset) => actions.push(Action::Reply { to: pull.to, response: moved(&self.turn, &pull, offset) }),
+                Some(offset) => actions.push(Action::Reply { to: pull.to, response: offset_reset_response(&self.turn, &pull, offset) }),
                 None => read_again(vec![pull], actions),
             }
         }
         let response = ok_json(&ResetOffsetBody { offset_table: table });
         let file = ConfigFile::offsets(&self.turn.config.store);
-        self.answer(*to, Answer::changed(file, response), actions);
+        self.respond(*to, GatedResponse::after_metadata_change(file, response), actions);
     }
 }
 
@@ -157,8 +157,8 @@ pub(crate) fn forward_running_info(
 ) -> Result<Outcome, Error> {
     let header = ConsumerRunningInfoRequest::decode(&command.ext)?;
     let client = member(clients, header.consumer_group, header.client_id)?;
-    actions.push(Action::Call { to: client, command: forwarded(command), then: to });
-    Ok(Outcome::Later)
+    actions.push(Action::CallClient { to: client, command: forwarded_request(command), then: to });
+    Ok(Outcome::Deferred)
 }
 
 /// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: every member of the group, or the one named, is asked for its progress. (Java asks
@@ -179,20 +179,20 @@ pub(crate) fn consumer_status(
         let reason = format!("the client does not support this feature. version={}", version::name(old.version));
         return Err(Error::Failed { reason });
     }
-    let wanted = header.client_address.filter(|client| !client.trim().is_empty());
+    let client_filter = header.client_address.filter(|client| !client.trim().is_empty());
     let clients: Vec<(Arc<str>, ConnectionId)> = members
         .iter()
-        .filter(|(_, member)| wanted.is_none_or(|wanted| *member.client_id == *wanted))
+        .filter(|(_, member)| client_filter.is_none_or(|client_filter| *member.client_id == *client_filter))
         .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
         .collect();
     if clients.is_empty() {
-        actions.push(Action::Reply { to, response: progress_of(Vec::new()) });
-        return Ok(Outcome::Later);
+        actions.push(Action::Reply { to, response: merge_consumer_status(Vec::new()) });
+        return Ok(Outcome::Deferred);
     }
     let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
     ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
-    actions.push(Action::CallAll { clients, command, then: to });
-    Ok(Outcome::Later)
+    actions.push(Action::CallClients { clients, command, then: to });
+    Ok(Outcome::Deferred)
 }
 
 /// CONSUME_MESSAGE_DIRECTLY: the message is read, then one client consumes it.
@@ -207,10 +207,10 @@ pub(crate) fn consume_directly(
     let header = ConsumeDirectlyRequest::decode(&command.ext)?;
     let client = member(clients, header.consumer_group, header.client_id.unwrap_or_default())?;
     let id = header.msg_id.unwrap_or_default();
-    let (_, at) = message_id::decode(id).ok_or_else(|| Error::Failed {
+    let (_, physical_offset) = message_id::decode(id).ok_or_else(|| Error::Failed {
         reason: format!("msgId {id:?} is no offset message id: 32 or 56 hexadecimal digits"),
     })?;
-    let mut request = forwarded(command);
+    let mut request = forwarded_request(command);
     request.ext.set("brokerName", &turn.identity.name);
     if let Some((_, topic)) = header.topic.and_then(|topic| catalogue.topics.get(topic)) {
         request.ext.set("topicSysFlag", topic.topic_sys_flag);
@@ -219,12 +219,12 @@ pub(crate) fn consume_directly(
         request.ext.set("groupSysFlag", group.group_sys_flag);
     }
     let then = AfterRecord::ConsumeDirectly { to, client, command: Box::new(request) };
-    actions.push(Action::ReadRecord { at, then });
-    Ok(Outcome::Later)
+    actions.push(Action::ReadRecord { at: physical_offset, then });
+    Ok(Outcome::Deferred)
 }
 
 /// The message of a CONSUME_MESSAGE_DIRECTLY was read, or is not there.
-pub(in crate::broker) fn consume_directly_found(
+pub(in crate::broker) fn on_consume_directly_record(
     to: RequestId,
     client: ConnectionId,
     command: Command,
@@ -236,7 +236,7 @@ pub(in crate::broker) fn consume_directly_found(
         Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
     })?;
     let command = Command { body: record.into(), ..command };
-    actions.push(Action::Call { to: client, command, then: to });
+    actions.push(Action::CallClient { to: client, command, then: to });
     Ok(())
 }
 
@@ -248,16 +248,16 @@ fn member(clients: &Clients, group: &str, client_id: &str) -> Result<ConnectionI
 }
 
 /// The answer to 223: what each client says of its progress; one that gave no answer that can be read is left out, as in Java.
-pub(in crate::broker) fn progress_of(answers: Vec<(Arc<str>, Command)>) -> Command {
-    let told = answers.into_iter().filter(|(_, answer)| answer.code == response::SUCCESS);
-    let table = told.filter_map(|(client, answer)| {
-        let body: ConsumerStatusBody = json::from_java(&answer.body.to_bytes()).ok()?;
+pub(in crate::broker) fn merge_consumer_status(responses: Vec<(Arc<str>, Command)>) -> Command {
+    let successful = responses.into_iter().filter(|(_, response)| response.code == response::SUCCESS);
+    let table = successful.filter_map(|(client, response)| {
+        let body: ConsumerStatusBody = json::from_java(&response.body.to_bytes()).ok()?;
         Some((client.to_string(), body.message_queue_table))
     });
     ok_json(&ConsumerStatusBody { consumer_table: table.collect(), ..ConsumerStatusBody::default() })
 }
 
 /// The request as it goes on to a client: its code, header and version, under a number of the broker's own.
-fn forwarded(command: &Command) -> Command {
+fn forwarded_request(command: &Command) -> Command {
     Command { code: command.code, ext: command.ext.clone(), body: Body::Empty, ..Command::default() }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::broker::clients::Clients;
-use crate::broker::clients::lock_quorum::Outcome;
+use crate::broker::clients::lock_quorum::VoteOutcome;
 use crate::broker::clients::locks::LockedQueue;
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
@@ -16,10 +16,10 @@ use crate::protocol::command::Command;
 use crate::protocol::json;
 
 use crate::broker::engine::request::{RequestId, ok, ok_json};
-use crate::broker::requests::body::body;
+use crate::broker::requests::body::decode_body;
 
 /// Another member has this long for its vote, as in Java.
-const VOTE_MILLIS: u64 = 1_000;
+const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
 /// Grants what is free; the answer lists the queues the client holds now.
 pub(crate) fn lock_queues(
@@ -30,51 +30,51 @@ pub(crate) fn lock_queues(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    let asked: LockRequest = body(command)?;
-    let granted = clients.locks.lock(turn.time.steady, &asked.consumer_group, &asked.client_id, &asked.mq_set);
+    let lock_request: LockRequest = decode_body(command)?;
+    let granted = clients.locks.lock(turn.time.steady, &lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     let quorum = turn.config.replication.total as usize / 2 + 1;
-    if !turn.config.group.strict_lock || asked.only_this_broker || quorum == 1 {
+    if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
     let others = leadership.other_members(turn);
-    let vote = question(request::LOCK_BATCH_MQ, &asked);
-    match clients.votes.begin(to, asked, granted, others.len(), quorum) {
-        Some(outcome) => vote_ended(clients, leadership, turn, to, outcome, actions),
-        None => ask(others, &vote, &AfterCall::Lock { to }, actions),
+    let vote = peer_request(request::LOCK_BATCH_MQ, &lock_request);
+    match clients.votes.begin(to, lock_request, granted, others.len(), quorum) {
+        Some(outcome) => finish_vote(clients, leadership, turn, to, outcome, actions),
+        None => call_members(others, &vote, &AfterCall::Lock { to }, actions),
     }
     Ok(())
 }
 
 /// A member has voted, or has not.
-pub(in crate::broker) fn voted(
+pub(in crate::broker) fn on_vote_response(
     clients: &mut Clients,
     leadership: &Leadership,
     turn: &Turn,
     to: RequestId,
-    answer: Result<Command, String>,
+    response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
-    let answer = answer.ok().filter(|answer| answer.code == response::SUCCESS);
-    let granted = answer.and_then(|answer| json::from_java::<LockResponse>(&answer.body.to_bytes()).ok());
+    let response = response.ok().filter(|response| response.code == response::SUCCESS);
+    let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
     let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
-    if let Some(outcome) = clients.votes.answered(to, granted) {
-        vote_ended(clients, leadership, turn, to, outcome, actions);
+    if let Some(outcome) = clients.votes.record_response(to, granted) {
+        finish_vote(clients, leadership, turn, to, outcome, actions);
     }
 }
 
-fn vote_ended(
+fn finish_vote(
     clients: &mut Clients,
     leadership: &Leadership,
     turn: &Turn,
     to: RequestId,
-    outcome: Outcome,
+    outcome: VoteOutcome,
     actions: &mut Vec<Action>,
 ) {
-    let Outcome { asked, locked, refused } = outcome;
+    let VoteOutcome { request: lock_request, locked, refused } = outcome;
     actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked }) });
     if !refused.is_empty() {
-        unlock_everywhere(clients, leadership, turn, &LockRequest { mq_set: refused, ..asked }, actions);
+        unlock_everywhere(clients, leadership, turn, &LockRequest { mq_set: refused, ..lock_request }, actions);
     }
 }
 
@@ -86,11 +86,11 @@ pub(crate) fn unlock_queues(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
-    let asked: LockRequest = body(command)?;
-    if turn.config.group.strict_lock && !asked.only_this_broker {
-        unlock_everywhere(clients, leadership, turn, &asked, actions);
+    let lock_request: LockRequest = decode_body(command)?;
+    if turn.config.group.strict_lock && !lock_request.only_this_broker {
+        unlock_everywhere(clients, leadership, turn, &lock_request, actions);
     } else {
-        clients.locks.unlock(&asked.consumer_group, &asked.client_id, &asked.mq_set);
+        clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     }
     Ok(ok())
 }
@@ -99,24 +99,24 @@ fn unlock_everywhere(
     clients: &mut Clients,
     leadership: &Leadership,
     turn: &Turn,
-    asked: &LockRequest,
+    lock_request: &LockRequest,
     actions: &mut Vec<Action>,
 ) {
-    clients.locks.unlock(&asked.consumer_group, &asked.client_id, &asked.mq_set);
-    ask(leadership.other_members(turn), &question(request::UNLOCK_BATCH_MQ, asked), &AfterCall::Nothing, actions);
+    clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
+    call_members(leadership.other_members(turn), &peer_request(request::UNLOCK_BATCH_MQ, lock_request), &AfterCall::Ignore, actions);
 }
 
 /// The client's request as one broker of the group passes it on to another.
-fn question(code: i32, asked: &LockRequest) -> Command {
-    let asked = LockRequest { only_this_broker: true, ..asked.clone() };
-    Command { code, body: json::to_java(&asked).into(), ..Command::default() }
+fn peer_request(code: i32, lock_request: &LockRequest) -> Command {
+    let lock_request = LockRequest { only_this_broker: true, ..lock_request.clone() };
+    Command { code, body: json::to_java(&lock_request).into(), ..Command::default() }
 }
 
-fn ask(members: Vec<String>, command: &Command, then: &AfterCall, actions: &mut Vec<Action>) {
+fn call_members(members: Vec<String>, command: &Command, then: &AfterCall, actions: &mut Vec<Action>) {
     actions.extend(members.into_iter().map(|address| Action::CallMember {
         address,
         command: command.clone(),
-        timeout_millis: VOTE_MILLIS,
+        timeout_millis: VOTE_TIMEOUT_MILLIS,
         then: then.clone(),
     }));
 }

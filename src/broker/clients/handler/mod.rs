@@ -8,7 +8,7 @@ pub mod lock;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::clients::registry::{Changed, GroupBeat, Member};
+use crate::broker::clients::registry::{ChangedGroups, GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
@@ -22,7 +22,7 @@ use crate::protocol::sys_flag;
 use crate::protocol::topic_name;
 
 use crate::broker::engine::request::{Client, ok, ok_json};
-use crate::broker::requests::body::body;
+use crate::broker::requests::body::decode_body;
 
 /// HEART_BEAT, versions 1 and 2.
 pub(crate) fn heartbeat(
@@ -33,33 +33,33 @@ pub(crate) fn heartbeat(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
-    let beat: HeartbeatData = body(command)?;
+    let heartbeat_data: HeartbeatData = decode_body(command)?;
     let member = Member {
-        client_id: beat.client_id.as_str().into(),
+        client_id: heartbeat_data.client_id.as_str().into(),
         language: command.language,
         version: command.version,
         remote: client.remote,
-        heard: turn.time,
+        last_heartbeat: turn.time,
     };
-    let mut outdated = beat.heartbeat_fingerprint == 0;
-    for data in &beat.consumer_data_set {
-        outdated |= consumer_beat(catalogue, clients, turn, client, &beat, data, &member, actions);
+    let mut outdated = heartbeat_data.heartbeat_fingerprint == 0;
+    for data in &heartbeat_data.consumer_data_set {
+        outdated |= register_consumer(catalogue, clients, turn, client, &heartbeat_data, data, &member, actions);
     }
-    for data in &beat.producer_data_set {
+    for data in &heartbeat_data.producer_data_set {
         clients.producers.register(&data.group_name, client.connection, member.clone());
     }
-    let mut answer = ok();
-    HeartbeatResponse { supports_v2: true, subscriptions_changed: outdated }.encode(&mut answer.ext);
-    Ok(answer)
+    let mut response = ok();
+    HeartbeatResponse { supports_v2: true, subscriptions_changed: outdated }.encode(&mut response.ext);
+    Ok(response)
 }
 
 /// One consumer group of a heartbeat; `true` when its subscriptions are not those of the last fingerprint.
-fn consumer_beat(
+fn register_consumer(
     catalogue: &mut Catalogue,
     clients: &mut Clients,
     turn: &Turn,
     client: &Client,
-    beat: &HeartbeatData,
+    heartbeat_data: &HeartbeatData,
     data: &ConsumerData,
     member: &Member,
     actions: &mut Vec<Action>,
@@ -72,16 +72,16 @@ fn consumer_beat(
         .any(|subscription| catalogue.topics.get(&subscription.topic).is_some_and(|(_, topic)| topic.order));
     let sys_flag = if data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
     let retry_topic = topic_name::retry_topic(&group);
-    if !turn.is_slave() && !catalogue.tables.is_full() && !catalogue.is_closed(turn, &retry_topic) {
-        catalogue.topics.ensure(turn.time.wall, &retry_topic, settings.retry_queue_nums, ordered, sys_flag);
+    if !turn.is_slave() && !catalogue.uncommitted.is_full() && !catalogue.is_being_deleted(turn, &retry_topic) {
+        catalogue.topics.get_or_create(turn.time.wall, &retry_topic, settings.retry_queue_nums, ordered, sys_flag);
     }
-    let group_beat = GroupBeat {
+    let group_heartbeat = GroupHeartbeat {
         data,
-        fingerprint: beat.heartbeat_fingerprint,
-        without_subscriptions: beat.without_sub && beat.heartbeat_fingerprint != 0,
+        fingerprint: heartbeat_data.heartbeat_fingerprint,
+        without_subscriptions: heartbeat_data.without_sub && heartbeat_data.heartbeat_fingerprint != 0,
     };
-    let (changed, outdated) = clients.consumers.register(&group, &group_beat, client.connection, member.clone());
-    notify(catalogue, turn, &changed, actions);
+    let (changed, outdated) = clients.consumers.register(&group, &group_heartbeat, client.connection, member.clone());
+    notify_consumer_ids_changed(catalogue, turn, &changed, actions);
     outdated
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn unregister_client(
     }
     if let Some(group) = header.consumer_group {
         let changed = clients.consumers.unregister(group, client.connection);
-        notify(catalogue, turn, &changed, actions);
+        notify_consumer_ids_changed(catalogue, turn, &changed, actions);
     }
     Ok(ok())
 }
@@ -111,8 +111,8 @@ pub(crate) fn check_client_config(
     turn: &Turn,
     command: &Command,
 ) -> Result<Command, Error> {
-    let CheckClientRequest { subscription_data: wanted, .. } = body(command)?;
-    consumption.filters.find(turn.config.requests.property_filter, &wanted.expression_type, &wanted.sub_string)?;
+    let CheckClientRequest { subscription_data: subscription, .. } = decode_body(command)?;
+    consumption.filters.find(turn.config.requests.property_filter, &subscription.expression_type, &subscription.sub_string)?;
     Ok(ok())
 }
 
@@ -128,21 +128,21 @@ pub(crate) fn consumer_list(clients: &Clients, command: &Command) -> Result<Comm
 }
 
 /// Tells members that their group changed (40), unless it is switched off for the broker or the group.
-pub(in crate::broker) fn notify(catalogue: &Catalogue, turn: &Turn, changed: &Changed, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn notify_consumer_ids_changed(catalogue: &Catalogue, turn: &Turn, changed: &ChangedGroups, actions: &mut Vec<Action>) {
     if !turn.config.requests.notify_consumer_ids_changed {
         return;
     }
-    for (group, members) in &changed.notify {
+    for (group, members) in &changed.to_notify {
         if catalogue.groups.get(group).is_some_and(|(_, settings)| !settings.notify_consumer_ids_changed_enable) {
             continue;
         }
         for member in members {
-            actions.push(Action::Push { to: *member, command: ids_changed(group) });
+            actions.push(Action::NotifyClient { to: *member, command: ids_changed_request(group) });
         }
     }
 }
 
-fn ids_changed(group: &Arc<str>) -> Command {
+fn ids_changed_request(group: &Arc<str>) -> Command {
     let mut command = Command { code: request::NOTIFY_CONSUMER_IDS_CHANGED, flag: FLAG_ONEWAY, ..Command::default() };
     ConsumerGroupRequest { consumer_group: group }.encode(&mut command.ext);
     command

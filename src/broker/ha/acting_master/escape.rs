@@ -5,7 +5,7 @@ use crate::store::NewMessage;
 
 /// One message on its way to another master.
 #[derive(Debug)]
-pub struct Escaped {
+pub struct EscapeRequest {
     /// The message as this broker would have stored it.
     pub message: NewMessage,
     /// Write queues of its topic here, for a master that has to create the topic.

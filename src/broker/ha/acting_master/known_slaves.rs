@@ -7,39 +7,39 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::protocol::ids::{BrokerId, Moment};
-use crate::quorum::saving::Saving;
+use crate::quorum::saving::SaveTracker;
 
 /// The line for a copy that does not count.
-const ANY: &str = "*";
+const RESYNC_MARKER: &str = "*";
 
 /// What the file says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Slaves {
+pub struct SlavesFile {
     /// Those that have followed.
     pub ids: BTreeSet<BrokerId>,
     /// The log is to be that of one of them.
-    pub gives_way: bool,
+    pub needs_resync: bool,
     /// The one, when the log has something of it.
     pub source: Option<BrokerId>,
 }
 
-impl Slaves {
+impl SlavesFile {
     /// From the file; what is no id is left out, because nothing is lost by waiting for nobody.
     #[must_use]
-    pub fn from_file(content: &[u8]) -> Slaves {
+    pub fn from_file(content: &[u8]) -> SlavesFile {
         let text = String::from_utf8_lossy(content);
         let ids = text.lines().filter_map(|line| line.trim().parse().ok().map(BrokerId)).collect();
-        let gives_way = text.lines().any(|line| line == ANY);
-        let source = text.lines().find_map(|line| line.strip_prefix(ANY)?.parse().ok().map(BrokerId));
-        Slaves { ids, gives_way, source: source.filter(|_| gives_way) }
+        let needs_resync = text.lines().any(|line| line == RESYNC_MARKER);
+        let source = text.lines().find_map(|line| line.strip_prefix(RESYNC_MARKER)?.parse().ok().map(BrokerId));
+        SlavesFile { ids, needs_resync, source: source.filter(|_| needs_resync) }
     }
 
     /// The file.
     #[must_use]
     pub fn to_file(&self) -> String {
-        let mut text = if self.gives_way { format!("{ANY}\n") } else { String::new() };
+        let mut text = if self.needs_resync { format!("{RESYNC_MARKER}\n") } else { String::new() };
         if let Some(source) = self.source {
-            text += &format!("{ANY}{source}\n");
+            text += &format!("{RESYNC_MARKER}{source}\n");
         }
         for id in &self.ids {
             // Writing to a string does not fail.
@@ -51,44 +51,44 @@ impl Slaves {
 
 /// The slaves of a master, and whether the file has them.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    now: Slaves,
-    file: Saving<Slaves>,
+pub(crate) struct KnownSlaves {
+    current: SlavesFile,
+    file: SaveTracker<SlavesFile>,
 }
 
-impl Memory {
-    pub(crate) fn new(saved: Slaves) -> Memory {
-        Memory { now: saved.clone(), file: Saving::new(saved) }
+impl KnownSlaves {
+    pub(crate) fn new(saved: SlavesFile) -> KnownSlaves {
+        KnownSlaves { current: saved.clone(), file: SaveTracker::new(saved) }
     }
 
     /// Those that have followed.
     pub(in crate::broker) fn ids(&self) -> impl Iterator<Item = BrokerId> {
-        self.now.ids.iter().copied()
+        self.current.ids.iter().copied()
     }
 
     /// A slave follows.
-    pub(in crate::broker) fn follows(&mut self, slave: BrokerId) {
-        self.now.ids.insert(slave);
+    pub(in crate::broker) fn add(&mut self, slave: BrokerId) {
+        self.current.ids.insert(slave);
     }
 
     /// The master leads: those that did not come before have nothing any more that it could fetch.
-    pub(in crate::broker) fn leads(&mut self, came: &BTreeSet<BrokerId>) {
-        self.now = Slaves { ids: came.clone(), ..Slaves::default() };
+    pub(in crate::broker) fn reset_to(&mut self, compared: &BTreeSet<BrokerId>) {
+        self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
     }
 
     /// A master that gives way has something of this slave's log: it needs all of that, also when it is started again before it has.
-    pub(crate) fn copies(&mut self, source: BrokerId) {
-        self.now.source = Some(source);
+    pub(crate) fn set_resync_source(&mut self, source: BrokerId) {
+        self.current.source = Some(source);
     }
 
     /// What to write now; one write at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        self.file.begin(now, &self.now).then(|| self.now.to_file())
+        self.file.begin_write(now, &self.current).then(|| self.current.to_file())
     }
 
     /// The write has ended.
-    pub(in crate::broker) fn written(&mut self, now: Moment, ok: bool) {
-        self.file.written(now, ok);
+    pub(in crate::broker) fn on_written(&mut self, now: Moment, ok: bool) {
+        self.file.on_write_finished(now, ok);
     }
 
     pub(in crate::broker) fn next_deadline(&self) -> Option<Moment> {
@@ -101,29 +101,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_comes_back_and_other_lines_are_nobody() {
+    fn file_round_trips_and_invalid_lines_are_ignored() {
         let ids = |ids: &[i64]| ids.iter().copied().map(BrokerId).collect::<BTreeSet<_>>();
-        let check = |slaves: Slaves, file: &str| {
+        let check = |slaves: SlavesFile, file: &str| {
             assert_eq!(slaves.to_file(), file);
-            assert_eq!(Slaves::from_file(file.as_bytes()), slaves);
+            assert_eq!(SlavesFile::from_file(file.as_bytes()), slaves);
         };
-        check(Slaves { ids: ids(&[1, 12]), gives_way: true, source: None }, "*\n1\n12\n");
-        check(Slaves { ids: ids(&[1, 12]), gives_way: true, source: Some(BrokerId(12)) }, "*\n*12\n1\n12\n");
-        assert_eq!(Slaves::from_file(b"x\n 2 \n\n"), Slaves { ids: ids(&[2]), ..Slaves::default() });
+        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, source: None }, "*\n1\n12\n");
+        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, source: Some(BrokerId(12)) }, "*\n*12\n1\n12\n");
+        assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 
     #[test]
-    fn only_changes_are_written_and_failures_again() {
-        let mut memory = Memory::new(Slaves::from_file(b"1\n"));
-        memory.follows(BrokerId(1));
-        assert_eq!(memory.take_unsaved(Moment(0)), None);
-        memory.follows(BrokerId(2));
-        assert_eq!(memory.take_unsaved(Moment(0)).as_deref(), Some("1\n2\n"));
-        memory.written(Moment(0), false);
-        assert_eq!((memory.take_unsaved(Moment(999)), memory.next_deadline()), (None, Some(Moment(1_000))));
-        assert_eq!(memory.take_unsaved(Moment(1_000)).as_deref(), Some("1\n2\n"));
-        memory.written(Moment(1_000), true);
-        memory.leads(&BTreeSet::from([BrokerId(2)]));
-        assert_eq!(memory.take_unsaved(Moment(1_000)).as_deref(), Some("2\n"));
+    fn only_changes_are_written_and_failed_writes_are_retried() {
+        let mut known = KnownSlaves::new(SlavesFile::from_file(b"1\n"));
+        known.add(BrokerId(1));
+        assert_eq!(known.take_unsaved(Moment(0)), None);
+        known.add(BrokerId(2));
+        assert_eq!(known.take_unsaved(Moment(0)).as_deref(), Some("1\n2\n"));
+        known.on_written(Moment(0), false);
+        assert_eq!((known.take_unsaved(Moment(999)), known.next_deadline()), (None, Some(Moment(1_000))));
+        assert_eq!(known.take_unsaved(Moment(1_000)).as_deref(), Some("1\n2\n"));
+        known.on_written(Moment(1_000), true);
+        known.reset_to(&BTreeSet::from([BrokerId(2)]));
+        assert_eq!(known.take_unsaved(Moment(1_000)).as_deref(), Some("2\n"));
     }
 }

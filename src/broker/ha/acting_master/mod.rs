@@ -32,12 +32,12 @@ mod tests;
 use crate::protocol::ids::{BrokerId, Moment};
 
 use super::member_group::{Members, Presence};
-use known_slaves::{Memory, Slaves};
-use pre_online::{Awaited, Joining};
+use known_slaves::{KnownSlaves, SlavesFile};
+use pre_online::{AwaitedSlaves, PreOnline};
 
 /// Whether a broker of this configuration takes part only after it has joined (Java: `BrokerController` isolates it then).
 #[must_use]
-pub fn joins(config: &crate::config::Broker) -> bool {
+pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
     config.dledger.is_none()
         && config.group.acting_master
         && !config.group.skip_pre_online
@@ -46,40 +46,40 @@ pub fn joins(config: &crate::config::Broker) -> bool {
 
 /// What a broker knows of its group and of its own part.
 #[derive(Debug, Default)]
-pub struct Part {
-    joining: Option<Joining>,
+pub struct GroupState {
+    pre_online: Option<PreOnline>,
     /// When joining goes on by itself.
-    next_step: Option<Moment>,
+    next_step_at: Option<Moment>,
     /// Where the member takes requests that was asked last.
-    asked: String,
+    queried_address: String,
     members: Option<Members>,
     /// A master that joins has begun its epoch.
     has_epoch: bool,
     acting: bool,
     /// Its master is taking over.
-    stepped_back: Option<SteppedBack>,
+    stepped_down: Option<SteppedDown>,
     pub(super) presence: Option<Presence>,
     /// The slaves of a master.
-    pub(crate) slaves: Memory,
+    pub(crate) slaves: KnownSlaves,
 }
 
-impl Part {
+impl GroupState {
     /// Of a broker that has just started; a master with the slaves that it had, and those it waits for.
-    pub(crate) fn new(config: &crate::config::Broker, (known, awaited): (&Slaves, Option<&Slaves>)) -> Part {
-        let awaited = Awaited { slaves: awaited.cloned().unwrap_or_default(), unnamed: !joins(config) };
-        let waits = joins(config) || awaited.slaves != Slaves::default();
-        let joining = waits.then(|| Joining::new(config.identity.id, awaited));
-        Part { joining, slaves: Memory::new(known.clone()), ..Part::default() }
+    pub(crate) fn new(config: &crate::config::Broker, (known, awaited): (&SlavesFile, Option<&SlavesFile>)) -> GroupState {
+        let awaited = AwaitedSlaves { slaves: awaited.cloned().unwrap_or_default(), without_member_group: !has_pre_online_phase(config) };
+        let starts_pre_online = has_pre_online_phase(config) || awaited.slaves != SlavesFile::default();
+        let pre_online = starts_pre_online.then(|| PreOnline::new(config.identity.id, awaited));
+        GroupState { pre_online, slaves: KnownSlaves::new(known.clone()), ..GroupState::default() }
     }
 
-    /// Whether it takes part only after what [`joining`] does.
-    pub(crate) fn is_joining(&self) -> bool {
-        self.joining.is_some()
+    /// Whether it takes part only after what [`pre_online`] does.
+    pub(crate) fn is_pre_online(&self) -> bool {
+        self.pre_online.is_some()
     }
 
     /// Records the presence. Returns it if it has changed, so that the container can be notified.
     #[must_use]
-    pub(crate) fn present(&mut self, presence: Presence) -> Option<Presence> {
+    pub(crate) fn update_presence(&mut self, presence: Presence) -> Option<Presence> {
         (self.presence.as_ref() != Some(&presence)).then(|| self.presence.insert(presence).clone())
     }
 
@@ -89,8 +89,8 @@ impl Part {
     }
 
     /// Living members, this one counted; `None` as long as no NameServer has named them.
-    fn alive(&self, own: BrokerId) -> Option<usize> {
-        self.members.as_ref().map(|Members(members)| members.len() + usize::from(!members.contains_key(&own)))
+    fn alive_members(&self, own_id: BrokerId) -> Option<usize> {
+        self.members.as_ref().map(|Members(members)| members.len() + usize::from(!members.contains_key(&own_id)))
     }
 
     /// Whether the NameServers know a master.
@@ -101,7 +101,7 @@ impl Part {
 
 /// Since when a slave stands back, and until when at most.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SteppedBack {
+pub(crate) struct SteppedDown {
     since: Moment,
     pub(crate) until: Moment,
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::pre_online::Question;
-use crate::broker::Original;
+use super::pre_online::PreOnlineQuery;
+use crate::broker::UpstreamStatus;
 use crate::broker::engine::action::{Action, AfterCall, AfterEscape};
 use crate::broker::engine::event::Event;
-use crate::broker::ha::acting_master::handler::may_be_cut;
+use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::testing::{Bench, START, client, command, shown};
 use crate::protocol::codes::request::*;
@@ -15,31 +15,31 @@ use crate::protocol::command::Command;
 use crate::protocol::ha::{Dialect, Epoch};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::requests::Port;
-use crate::replication::Incoming;
+use crate::replication::LinkEvent;
 use crate::replication::epochs::Epochs;
 use crate::replication::progress::{Replica, Session, SessionId};
 use crate::store::NewMessage;
 
 const GROUP: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
 
-fn slave(more: &str) -> Bench {
-    let mut bench = Bench::with(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP}{more}"));
+fn slave(extra_config: &str) -> Bench {
+    let mut bench = Bench::with(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP}{extra_config}"));
     bench.outside.clear();
     bench
 }
 
-fn named(bench: &mut Bench, ids: &[i64]) {
+fn report_members(bench: &mut Bench, ids: &[i64]) {
     let members = ids.iter().map(|id| (BrokerId(*id), format!("10.0.0.{id}:10911"))).collect();
-    bench.event(Event::Members(Members(members)));
+    bench.event(Event::MembersUpdated(Members(members)));
 }
 
 /// What it wants of others, shortly; replies and files are left out.
-fn wants(bench: &mut Bench) -> Vec<String> {
-    let shown = |action: Action| match action {
-        Action::Present(Presence::Online) => Some("online".to_owned()),
-        Action::Present(Presence::Joining { .. }) | Action::SaveEpochs { .. } | Action::Announce => None,
+fn take_actions(bench: &mut Bench) -> Vec<String> {
+    let describe = |action: Action| match action {
+        Action::SetPresence(Presence::Online) => Some("online".to_owned()),
+        Action::SetPresence(Presence::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
         Action::CallMember { address, command, .. } => Some(format!("{} of {address}", command.code)),
-        Action::Follow(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
+        Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
         Action::Escape { message, queues, .. } => {
             let properties = String::from_utf8_lossy(&message.properties).replace(['\u{1}', '\u{2}'], " ");
             Some(format!(
@@ -49,11 +49,11 @@ fn wants(bench: &mut Bench) -> Vec<String> {
         }
         action => Some(format!("{action:?}")),
     };
-    bench.outside.drain(..).filter_map(shown).collect()
+    bench.outside.drain(..).filter_map(describe).collect()
 }
 
 /// The message as the master has put it into the queue of delay level 1.
-fn delayed(bench: &mut Bench, name: &str) {
+fn replicate_delayed(bench: &mut Bench, name: &str) {
     let properties = format!("DELAY\u{1}1\u{2}KEYS\u{1}{name}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}3\u{2}");
     let message = message(bench, "SCHEDULE_TOPIC_XXXX", properties);
     bench.copied(message);
@@ -76,36 +76,36 @@ fn message(bench: &Bench, topic: &str, properties: String) -> NewMessage {
 }
 
 /// A slave follows this master.
-fn follows(bench: &mut Bench, slave: i64) {
-    let about = Session {
+fn connect_slave(bench: &mut Bench, slave: i64) {
+    let info = Session {
         replica: Replica::Broker(BrokerId(slave)),
         remote: None,
         since: Moment(0),
-        began: PhysicalOffset(0),
+        start_offset: PhysicalOffset(0),
         acknowledged: PhysicalOffset(0),
         term: None,
     };
     let session = SessionId(slave.unsigned_abs());
-    bench.event(Event::Replication(Incoming::Opened { session, about, traffic: Arc::default() }));
+    bench.event(Event::Replication(LinkEvent::Opened { session, info, traffic: Arc::default() }));
 }
 
 /// The oldest escape that waits, or call, ends.
-fn escaped(bench: &mut Bench, then: AfterEscape, result: Result<(), &str>) {
+fn finish_escape(bench: &mut Bench, then: AfterEscape, result: Result<(), &str>) {
     bench.event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
 
 /// The codes that a broker refuses for this reason, whatever else is wrong with the request.
-fn refused(lines: &str, reason: &str) -> Vec<i32> {
-    let mut bench = Bench::with(lines);
-    let mut is_refused = |code: &i32| {
+fn rejected_codes(config: &str, reason: &str) -> Vec<i32> {
+    let mut bench = Bench::with(config);
+    let mut is_rejected = |code: &i32| {
         let id = bench.send(command(*code, &[], ""));
-        bench.answer(id).is_some_and(|answer| shown(&answer).1.contains(reason))
+        bench.answer(id).is_some_and(|response| shown(&response).1.contains(reason))
     };
-    (0..1_000_000).filter(|code| Port::Broker.terms(*code).is_some() && is_refused(code)).collect()
+    (0..1_000_000).filter(|code| Port::Broker.policy(*code).is_some() && is_rejected(code)).collect()
 }
 
 #[test]
-fn who_lacks_what_a_request_needs_refuses_it() {
+fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
     let tables = [17, 18, 200, 207, 215, 225, 316, 353, 401];
     let slave = "brokerRole = \"SLAVE\"\nbrokerId = 2\n";
     let all = |lists: &[&[i32]]| {
@@ -115,24 +115,24 @@ fn who_lacks_what_a_request_needs_refuses_it() {
     };
     let (writes, reads) = ([10, 37, 310, 320, 323, 324, 325, 370], [11, 361]);
     let pops = [200_050, 200_051, 200_052, 200_053, 200_054, 200_055, 200_070, 200_071, 200_151];
-    assert_eq!(refused(slave, "this broker is a slave"), all(&[&writes, &reads, &pops]));
-    assert_eq!(refused(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"), all(&[&writes, &pops]));
-    assert_eq!(refused(slave, "Can't modify topic or subscription group"), tables);
-    assert_eq!(refused(slave, "Can not reset offset in slave broker"), [222, 314]);
-    let joins = "this broker joins its group";
-    let of_clients = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
-    assert_eq!(refused(&format!("{slave}{GROUP}"), joins), of_clients);
-    let of_copies = [21, 43, 45, 201, 990_101, 990_102];
-    assert_eq!(refused(GROUP, joins), all(&[&of_clients, &of_copies]));
+    assert_eq!(rejected_codes(slave, "this broker is a slave"), all(&[&writes, &reads, &pops]));
+    assert_eq!(rejected_codes(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"), all(&[&writes, &pops]));
+    assert_eq!(rejected_codes(slave, "Can't modify topic or subscription group"), tables);
+    assert_eq!(rejected_codes(slave, "Can not reset offset in slave broker"), [222, 314]);
+    let pre_online_reason = "this broker joins its group";
+    let client_codes = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
+    assert_eq!(rejected_codes(&format!("{slave}{GROUP}"), pre_online_reason), client_codes);
+    let slave_sync_codes = [21, 43, 45, 201, 990_101, 990_102];
+    assert_eq!(rejected_codes(GROUP, pre_online_reason), all(&[&client_codes, &slave_sync_codes]));
 }
 
 #[test]
-fn the_slave_with_the_smallest_id_acts() {
-    let check = |lines: &str, ids: &[i64], expected: bool| {
-        let mut bench = slave(lines);
-        named(&mut bench, &[]);
-        named(&mut bench, ids);
-        assert_eq!(bench.machine.core.leadership.part.is_acting(), expected, "{ids:?}");
+fn the_slave_with_the_smallest_id_becomes_acting_master() {
+    let check = |config: &str, ids: &[i64], expected: bool| {
+        let mut bench = slave(config);
+        report_members(&mut bench, &[]);
+        report_members(&mut bench, ids);
+        assert_eq!(bench.machine.core.ha.group.is_acting(), expected, "{ids:?}");
     };
     check("", &[2, 3], true);
     check("", &[3], true);
@@ -140,95 +140,95 @@ fn the_slave_with_the_smallest_id_acts() {
     check("", &[1, 2], false);
     check("", &[0, 2], false);
     let mut plain = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
-    named(&mut plain, &[2, 3]);
-    assert!(!plain.machine.core.leadership.part.is_acting());
+    report_members(&mut plain, &[2, 3]);
+    assert!(!plain.machine.core.ha.group.is_acting());
 }
 
 #[test]
-fn an_acting_slave_has_due_messages_stored_elsewhere() {
+fn an_acting_master_escapes_due_messages() {
     let mut bench = slave("");
-    named(&mut bench, &[0, 2]);
-    bench.event(Event::Replication(Incoming::Following {
+    report_members(&mut bench, &[0, 2]);
+    bench.event(Event::Replication(LinkEvent::Following {
         leader: "m".into(),
         dialect: crate::protocol::ha::Dialect::Ours,
-        reign: None,
+        leader_info: None,
     }));
-    delayed(&mut bench, "one");
-    delayed(&mut bench, "two");
+    replicate_delayed(&mut bench, "one");
+    replicate_delayed(&mut bench, "two");
     bench.pass(2_000);
     // The master was there when it joined, so it asked where its log is.
-    assert_eq!(wants(&mut bench), ["906 of 10.0.0.0:10911"]);
-    bench.event(Event::Called {
-        then: AfterCall::Joining { question: Question::Exchange },
-        answer: Ok(Command::default()),
+    assert_eq!(take_actions(&mut bench), ["906 of 10.0.0.0:10911"]);
+    bench.event(Event::CallCompleted {
+        then: AfterCall::PreOnline { request: PreOnlineQuery::Exchange },
+        response: Ok(Command::default()),
     });
-    assert_eq!(wants(&mut bench), ["online"]);
+    assert_eq!(take_actions(&mut bench), ["online"]);
 
-    named(&mut bench, &[2]);
+    report_members(&mut bench, &[2]);
     let escapes = ["one", "two"].map(|name| format!("escape t 3 of 1 x0 DELAY 1 KEYS {name} REAL_TOPIC t REAL_QID 3 "));
-    assert_eq!(wants(&mut bench), escapes);
-    let delayed = |offset| AfterEscape::Delayed { level: 1, offset: QueueOffset(offset) };
-    escaped(&mut bench, delayed(0), Ok(()));
-    escaped(&mut bench, delayed(1), Err("nobody there"));
-    assert_eq!(wants(&mut bench), [""; 0]);
+    assert_eq!(take_actions(&mut bench), escapes);
+    let after_delayed = |offset| AfterEscape::Delayed { level: 1, offset: QueueOffset(offset) };
+    finish_escape(&mut bench, after_delayed(0), Ok(()));
+    finish_escape(&mut bench, after_delayed(1), Err("nobody there"));
+    assert_eq!(take_actions(&mut bench), [""; 0]);
     bench.pass(1_000);
-    assert_eq!(wants(&mut bench), escapes[1..]);
-    escaped(&mut bench, delayed(1), Ok(()));
+    assert_eq!(take_actions(&mut bench), escapes[1..]);
+    finish_escape(&mut bench, after_delayed(1), Ok(()));
     assert_eq!(bench.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
 
     // The master is back: what comes due now is its business, before the NameServers name it and after.
-    assert_eq!(bench.ask(own::STEP_BACK, &[], "").code, 0);
-    super::tests::delayed(&mut bench, "three");
+    assert_eq!(bench.ask(own::STEP_DOWN, &[], "").code, 0);
+    super::tests::replicate_delayed(&mut bench, "three");
     bench.pass(2_000);
-    named(&mut bench, &[0, 2]);
+    report_members(&mut bench, &[0, 2]);
     bench.pass(2_000);
-    assert_eq!(wants(&mut bench), [""; 0]);
+    assert_eq!(take_actions(&mut bench), [""; 0]);
 }
 
 #[test]
-fn a_master_joins_with_what_its_slave_has_done_meanwhile() {
+fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     let mut bench = Bench::with(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
-    bench.machine.core.catalogue.topics.ensure(START, "t", 4, false, 0);
+    bench.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
     for (queue, offset) in [(0, 5), (1, 7)] {
         bench.machine.core.consumption.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
     }
-    delayed(&mut bench, "one");
-    delayed(&mut bench, "two");
+    replicate_delayed(&mut bench, "one");
+    replicate_delayed(&mut bench, "two");
     bench.pass(3_000);
-    assert_eq!(wants(&mut bench), [""; 0], "a joining master delivers nothing");
-    let refused = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
+    assert_eq!(take_actions(&mut bench), [""; 0], "a joining master delivers nothing");
+    let rejected_codes = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
         .map(|code| bench.ask(code, &[], "").code);
-    assert_eq!(refused, [14; 4]);
+    assert_eq!(rejected_codes, [14; 4]);
 
-    named(&mut bench, &[0, 1]);
-    assert_eq!(wants(&mut bench), ["1007 of 10.0.0.1:10911"]);
-    let answered = |bench: &mut Bench, question, body: &str| {
-        let answer = Command { body: body.to_owned().into_bytes().into(), ..Command::default() };
-        bench.event(Event::Called { then: AfterCall::Joining { question }, answer: Ok(answer) });
+    report_members(&mut bench, &[0, 1]);
+    assert_eq!(take_actions(&mut bench), ["1007 of 10.0.0.1:10911"]);
+    let respond = |bench: &mut Bench, query, body: &str| {
+        let response = Command { body: body.to_owned().into_bytes().into(), ..Command::default() };
+        bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: query }, response: Ok(response) });
     };
     // A Java slave has nothing to say of its log.
-    answered(&mut bench, Question::Log, "");
-    assert_eq!(wants(&mut bench), ["follow None None", "906 of 10.0.0.1:10911"]);
-    answered(&mut bench, Question::Exchange, "");
-    assert_eq!(wants(&mut bench), [""; 0]);
-    follows(&mut bench, 1);
-    assert_eq!(wants(&mut bench), ["21 of 10.0.0.1:10911"]);
+    respond(&mut bench, PreOnlineQuery::Log, "");
+    assert_eq!(take_actions(&mut bench), ["follow None None", "906 of 10.0.0.1:10911"]);
+    respond(&mut bench, PreOnlineQuery::Exchange, "");
+    assert_eq!(take_actions(&mut bench), [""; 0]);
+    connect_slave(&mut bench, 1);
+    assert_eq!(take_actions(&mut bench), ["21 of 10.0.0.1:10911"]);
     let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"made-later":{"perm":6}}}"#;
-    answered(&mut bench, Question::Topics, newer);
-    assert_eq!(wants(&mut bench), ["201 of 10.0.0.1:10911"]);
-    answered(&mut bench, Question::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
+    respond(&mut bench, PreOnlineQuery::Topics, newer);
+    assert_eq!(take_actions(&mut bench), ["201 of 10.0.0.1:10911"]);
+    respond(&mut bench, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
     assert!(
-        bench.machine.core.catalogue.topics.get("made-later").is_some()
-            && bench.machine.core.catalogue.topics.get("t").is_some()
+        bench.machine.core.metadata.topics.get("made-later").is_some()
+            && bench.machine.core.metadata.topics.get("t").is_some()
     );
-    assert_eq!(wants(&mut bench), ["990103 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut bench), ["990103 of 10.0.0.1:10911"]);
     let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
-    bench.event(Event::Called { then: AfterCall::Joining { question: Question::StepBack }, answer: Ok(unknown) });
-    assert_eq!(wants(&mut bench), ["45 of 10.0.0.1:10911"]);
-    answered(&mut bench, Question::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
-    assert_eq!(wants(&mut bench), ["43 of 10.0.0.1:10911"]);
-    answered(&mut bench, Question::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
-    assert_eq!(wants(&mut bench), ["online"]);
+    bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: PreOnlineQuery::StepBack }, response: Ok(unknown) });
+    assert_eq!(take_actions(&mut bench), ["45 of 10.0.0.1:10911"]);
+    respond(&mut bench, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
+    assert_eq!(take_actions(&mut bench), ["43 of 10.0.0.1:10911"]);
+    respond(&mut bench, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
+    assert_eq!(take_actions(&mut bench), ["online"]);
     let offset = |bench: &Bench, topic, queue| {
         bench.machine.core.consumption.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
     };
@@ -244,179 +244,179 @@ fn a_master_joins_with_what_its_slave_has_done_meanwhile() {
 }
 
 #[test]
-fn a_slave_is_a_copy_when_its_disk_has_what_it_got() {
+fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     let mut bench = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1\nflushDiskType = \"SYNC_FLUSH\"");
-    let following = Incoming::Following { leader: "h0".to_owned(), dialect: Dialect::Ours, reign: None };
+    let following = LinkEvent::Following { leader: "h0".to_owned(), dialect: Dialect::Ours, leader_info: None };
     bench.event(Event::Replication(following));
     bench.jobs_run = false;
-    delayed(&mut bench, "a");
-    bench.event(Event::Original(Original::Ends(bench.machine.core.turn.view.log_range().1)));
+    replicate_delayed(&mut bench, "a");
+    bench.event(Event::MasterStatus(UpstreamStatus::EndsAt(bench.machine.core.turn.view.log_range().1)));
     assert!(
-        bench.machine.core.leadership.copying(&bench.machine.core.turn).is_some_and(|copying| copying.is_awaited())
+        bench.machine.core.ha.catch_up_status(&bench.machine.core.turn).is_some_and(|copying| copying.is_catching_up())
     );
     bench.jobs_run = true;
     bench.pass(0);
     assert!(
-        bench.machine.core.leadership.copying(&bench.machine.core.turn).is_some_and(|copying| !copying.is_awaited())
+        bench.machine.core.ha.catch_up_status(&bench.machine.core.turn).is_some_and(|copying| !copying.is_catching_up())
     );
 }
 
 #[test]
-fn a_master_fetches_what_only_its_slave_has() {
+fn a_master_catches_up_with_a_longer_slave_log() {
     let check = |slave: &str, expected: &[&str]| {
         let mut bench = Bench::with(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP}"));
         let adopted = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-        bench.event(Event::Replication(Incoming::Adopt { epochs: adopted, term: None }));
-        let copy = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-        bench.copied(copy);
-        named(&mut bench, &[0, 1]);
-        assert_eq!(wants(&mut bench), ["1007 of 10.0.0.1:10911"]);
+        bench.event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
+        let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
+        bench.copied(replicated);
+        report_members(&mut bench, &[0, 1]);
+        assert_eq!(take_actions(&mut bench), ["1007 of 10.0.0.1:10911"]);
         let end = bench.machine.core.turn.view.log_range().1;
         let body = slave.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
-        let mut answer = Command { body: body.into_bytes().into(), ..Command::default() };
-        answer.ext.set("haServerAddr", "10.0.0.1:10912");
-        bench.event(Event::Called { then: AfterCall::Joining { question: Question::Log }, answer: Ok(answer) });
-        assert_eq!(wants(&mut bench), expected);
+        let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
+        response.ext.set("haServerAddr", "10.0.0.1:10912");
+        bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: PreOnlineQuery::Log }, response: Ok(response) });
+        assert_eq!(take_actions(&mut bench), expected);
         bench
     };
     let leads = ["follow None None", "906 of 10.0.0.1:10911"];
     let bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &leads);
-    assert!(bench.machine.core.leadership.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
+    assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
     // Another history: nothing can be fetched without giving something up.
     check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &leads);
     let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
-    let nobody_comes_in = |bench: &Bench| {
-        !bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn)
-            && !may_be_cut(&bench.machine.core.turn)
+    let rejects_followers_and_truncation = |bench: &Bench| {
+        !bench.machine.core.ha.accepts_followers(&bench.machine.core.turn)
+            && !may_truncate(&bench.machine.core.turn)
     };
-    assert!(nobody_comes_in(&bench));
-    let copy = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-    bench.copied(copy);
-    assert_eq!(wants(&mut bench), leads);
-    assert!(bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn));
+    assert!(rejects_followers_and_truncation(&bench));
+    let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
+    bench.copied(replicated);
+    assert_eq!(take_actions(&mut bench), leads);
+    assert!(bench.machine.core.ha.accepts_followers(&bench.machine.core.turn));
     // A greeting that was under way for long.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-    bench.event(Event::Replication(Incoming::Adopt { epochs: late, term: None }));
-    assert!(bench.machine.core.leadership.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
+    bench.event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late, term: None }));
+    assert!(bench.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
 }
 
 #[test]
-fn a_slave_goes_where_a_master_that_is_back_says() {
+fn a_slave_follows_the_address_sent_by_a_returning_master() {
     let mut bench = slave("");
-    named(&mut bench, &[]);
-    wants(&mut bench);
+    report_members(&mut bench, &[]);
+    take_actions(&mut bench);
     let fields =
         [("masterHaAddress", "10.0.0.9:10912"), ("masterFlushOffset", "0"), ("masterAddress", "10.0.0.9:10911")];
     assert_eq!(bench.ask(EXCHANGE_BROKER_HA_INFO, &fields, "").code, 0);
-    assert_eq!(wants(&mut bench), [r#"follow Some("10.0.0.9:10911") Some("10.0.0.9:10912")"#]);
+    assert_eq!(take_actions(&mut bench), [r#"follow Some("10.0.0.9:10911") Some("10.0.0.9:10912")"#]);
     assert_eq!(bench.ask(EXCHANGE_BROKER_HA_INFO, &[], "").code, 0);
-    assert_eq!(wants(&mut bench), [""; 0]);
+    assert_eq!(take_actions(&mut bench), [""; 0]);
 }
 
 #[test]
-fn what_consumers_send_back_to_a_slave_goes_to_another_master() {
+fn messages_sent_back_to_a_slave_escape_to_another_master() {
     let mut bench = slave("");
-    named(&mut bench, &[]);
-    let copy = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
-    bench.copied(copy);
-    wants(&mut bench);
-    let mut give_back = |level: &str, expected: &str, result: Result<(), &str>| {
+    report_members(&mut bench, &[]);
+    let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
+    bench.copied(replicated);
+    take_actions(&mut bench);
+    let mut send_back = |level: &str, expected: &str, result: Result<(), &str>| {
         let fields = [("offset", "0"), ("group", "g"), ("delayLevel", level), ("maxReconsumeTimes", "4")];
         let id = bench.send(command(CONSUMER_SEND_MSG_BACK, &fields, ""));
         let Some(Action::Escape { then, .. }) = bench.outside.pop() else { panic!("no escape") };
-        let answer = {
+        let response = {
             let escape = format!("{then:?}");
             assert!(escape.contains(expected), "{escape}");
-            escaped(&mut bench, then, result);
+            finish_escape(&mut bench, then, result);
             bench.answer(id).unwrap()
         };
-        shown(&answer).0
+        shown(&response).0
     };
-    assert_eq!(give_back("0", "dead: false", Ok(())), 0);
-    assert_eq!(give_back("-1", "dead: true", Ok(())), 0);
-    assert_eq!(give_back("0", "dead: false", Err("none")), 1);
+    assert_eq!(send_back("0", "dead: false", Ok(())), 0);
+    assert_eq!(send_back("-1", "dead: true", Ok(())), 0);
+    assert_eq!(send_back("0", "dead: false", Err("none")), 1);
     let id = bench.send(command(CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", "-1")], ""));
-    let escape = wants(&mut bench).pop().unwrap();
+    let escape = take_actions(&mut bench).pop().unwrap();
     assert!(escape.starts_with("escape %DLQ%g 0 of 1 x1 KEYS k "), "{escape}");
     assert_eq!(bench.answer(id), None);
-    assert!(bench.machine.core.catalogue.topics.get("%RETRY%g").is_none(), "a slave makes no topic");
+    assert!(bench.machine.core.metadata.topics.get("%RETRY%g").is_none(), "a slave makes no topic");
 }
 
 #[test]
 fn a_strict_lock_needs_more_than_half_of_the_group() {
     let body = r#"{"clientId":"c","consumerGroup":"g","mqSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
-    let check = |lines: &str, ids: &[i64], answers: &[&str], expected: (usize, &[&str])| {
-        let mut bench = slave(lines);
-        named(&mut bench, &[]);
-        named(&mut bench, ids);
-        wants(&mut bench);
+    let check = |config: &str, ids: &[i64], responses: &[&str], expected: (usize, &[&str])| {
+        let mut bench = slave(config);
+        report_members(&mut bench, &[]);
+        report_members(&mut bench, ids);
+        take_actions(&mut bench);
         let id = bench.send(command(LOCK_BATCH_MQ, &[], body));
-        let asked = wants(&mut bench);
-        assert_eq!(asked.len(), answers.len(), "{asked:?}");
-        for answer in answers {
+        let requests = take_actions(&mut bench);
+        assert_eq!(requests.len(), responses.len(), "{requests:?}");
+        for response in responses {
             assert_eq!(bench.answer(id), None);
-            let answer = match *answer {
+            let response = match *response {
                 "" => Err("timeout".to_owned()),
-                answer => Ok(Command { body: answer.to_owned().into_bytes().into(), ..Command::default() }),
+                response => Ok(Command { body: response.to_owned().into_bytes().into(), ..Command::default() }),
             };
-            bench.event(Event::Called { then: AfterCall::Lock { to: id }, answer });
+            bench.event(Event::CallCompleted { then: AfterCall::Lock { to: id }, response });
         }
         let locked = bench.answer(id).unwrap();
         let locked = shown(&locked).2.matches("queueId").count();
         assert_eq!(
-            (locked, &wants(&mut bench)[..]),
+            (locked, &take_actions(&mut bench)[..]),
             (expected.0, &expected.1.iter().map(|&want| want.to_owned()).collect::<Vec<_>>()[..])
         );
-        assert_eq!(bench.machine.core.clients.locks.any_live(bench.now.steady, "g"), expected.0 > 0);
+        assert_eq!(bench.machine.core.clients.locks.has_active_lock(bench.now.steady, "g"), expected.0 > 0);
     };
-    let yes = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
+    let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     let strict = "lockInStrictMode = true";
-    check(strict, &[0, 1, 2], &[yes, ""], (1, &[]));
+    check(strict, &[0, 1, 2], &[granted, ""], (1, &[]));
     check(strict, &[0, 1, 2], &["", r#"{"lockOKMQSet":[]}"#], (0, &["42 of 10.0.0.0:10911", "42 of 10.0.0.1:10911"]));
     check(strict, &[2], &[], (0, &[]));
     check("", &[2], &[], (1, &[]));
 }
 
 #[test]
-fn a_master_is_held_back_while_another_one_may_have_a_copy_that_it_has_not() {
+fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
     #[derive(Clone, Copy)]
     enum Step {
-        Named(&'static [i64]),
-        Greets(i64, i64),
+        Members(&'static [i64]),
+        Handshake(i64, i64),
         Follows(i64),
     }
-    use Step::{Follows, Greets, Named};
+    use Step::{Follows, Handshake, Members};
     let check = |steps: &[(Step, bool)]| {
         let mut bench = Bench::new();
-        for (number, (step, held)) in steps.iter().enumerate() {
+        for (number, (step, has_diverged)) in steps.iter().enumerate() {
             match *step {
-                Named(ids) => named(&mut bench, ids),
-                Follows(slave) => follows(&mut bench, slave),
-                Greets(slave, end) => {
+                Members(ids) => report_members(&mut bench, ids),
+                Follows(slave) => connect_slave(&mut bench, slave),
+                Handshake(slave, end) => {
                     let (slave, end) = (BrokerId(slave), PhysicalOffset(end));
-                    bench.event(Event::Replication(Incoming::Greeted { slave, address: None, end }));
+                    bench.event(Event::Replication(LinkEvent::SlaveConnected { slave, address: None, end }));
                 }
             }
             assert_eq!(
-                matches!(bench.machine.core.leadership.presence(), Presence::Apart { .. }),
-                *held,
+                matches!(bench.machine.core.ha.presence(), Presence::Diverged { .. }),
+                *has_diverged,
                 "step {number}"
             );
         }
     };
     // Nobody else is there, and whoever comes later began later.
-    check(&[(Named(&[0]), false), (Named(&[0, 1]), false), (Greets(1, 0), false), (Follows(1), false)]);
+    check(&[(Members(&[0]), false), (Members(&[0, 1]), false), (Handshake(1, 0), false), (Follows(1), false)]);
     // They come with nothing, or are gone.
-    check(&[(Named(&[0, 1, 2]), true), (Greets(1, 0), true), (Follows(2), false), (Named(&[0, 3]), false)]);
-    check(&[(Named(&[0, 1]), true), (Named(&[0]), false)]);
+    check(&[(Members(&[0, 1, 2]), true), (Handshake(1, 0), true), (Follows(2), false), (Members(&[0, 3]), false)]);
+    check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
     // One has more, or comes again and again; another one's link says nothing of that.
-    let more = || (Greets(1, 500), true);
-    check(&[(Named(&[0, 1]), true), more(), more(), more(), (Follows(2), true), (Follows(1), false)]);
-    check(&[(Named(&[0, 1]), true), more(), (Named(&[0, 1]), true), (Follows(1), false)]);
-    check(&[(Greets(1, 0), false), (Greets(1, 0), false), (Greets(1, 0), true), (Follows(1), false)]);
-    let both = [1, 1, 2, 2].map(|slave| (Greets(slave, 9), false));
+    let more = || (Handshake(1, 500), true);
+    check(&[(Members(&[0, 1]), true), more(), more(), more(), (Follows(2), true), (Follows(1), false)]);
+    check(&[(Members(&[0, 1]), true), more(), (Members(&[0, 1]), true), (Follows(1), false)]);
+    check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
+    let both = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(
-        &[&both[..], &[(Greets(1, 9), true), (Greets(2, 9), true), (Follows(1), true), (Follows(2), false)]].concat(),
+        &[&both[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]].concat(),
     );
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::lease::Lease;
-use super::replica::Facts;
-use super::session::{Assignment, Session};
-use super::sync_state_set::{SyncSet, Verdict};
-use super::{Effect, Question, request};
+use super::lease::MasterLease;
+use super::replica::BrokerState;
+use super::session::{Assignment, ControllerSession};
+use super::sync_state_set::{SyncStateTracker, ProposalOutcome};
+use super::{Effect, ReplicaCall, request};
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::AlterSyncStateSetRequest;
@@ -27,33 +27,33 @@ pub(super) enum Phase {
     /// The numbers of some records are not known, or the log is not synced.
     Promoting,
     /// Its epoch has been on its way to the disk since then.
-    Opening(Moment),
+    SavingEpoch(Moment),
     /// The first record of the epoch is on its way into the log.
-    Marking,
+    AppendingMarker,
     Leading,
 }
 
 #[derive(Debug)]
 pub(super) struct Master {
-    me: BrokerId,
+    own_id: BrokerId,
     term: Term,
     pub phase: Phase,
     /// Where the log ended when it became its own.
     pub start: PhysicalOffset,
-    pub set: SyncSet,
-    lease: Lease,
+    pub set: SyncStateTracker,
+    lease: MasterLease,
     /// Where slaves of ours take requests.
     addresses: BTreeMap<BrokerId, String>,
     /// It takes no more messages, and resigns then at the latest.
     resigns_at: Option<Moment>,
-    pub has_told_slaves: bool,
+    pub has_notified_slaves: bool,
 }
 
 impl Master {
-    pub fn new(me: BrokerId, term: Term, set: SyncSet) -> Master {
+    pub fn new(own_id: BrokerId, term: Term, set: SyncStateTracker) -> Master {
         let (start, lease, addresses) = Default::default();
         Master {
-            me,
+            own_id,
             term,
             phase: Phase::Promoting,
             start,
@@ -61,15 +61,15 @@ impl Master {
             lease,
             addresses,
             resigns_at: None,
-            has_told_slaves: false,
+            has_notified_slaves: false,
         }
     }
 
     /// The Controller names it still.
-    pub fn confirm(&mut self, now: Moment, assignment: Assignment) {
-        self.lease.granted(assignment.lease, assignment.elects_unclean);
-        self.set.agree(&assignment.set);
-        self.set.hears(assignment.alive);
+    pub fn apply_assignment(&mut self, now: Moment, assignment: Assignment) {
+        self.lease.record_grant(assignment.lease, assignment.elects_unclean);
+        self.set.apply_controller_set(&assignment.set);
+        self.set.set_alive(assignment.alive);
         if assignment.hand_over {
             self.hand_over(now);
         }
@@ -79,14 +79,14 @@ impl Master {
         self.resigns_at.get_or_insert(now.plus(HAND_OVER_MILLIS));
     }
 
-    pub fn has_handed_over(&self, now: Moment, facts: &Facts<'_>) -> bool {
-        let is_copied = || facts.tables_copied && !facts.producers_wait && self.set.confirmed() >= facts.ends.written;
-        let has_heirs = self.phase == Phase::Leading && !self.set.agreed().is_empty();
-        self.resigns_at.is_some_and(|at| now >= at || !has_heirs && !facts.producers_wait || is_copied())
+    pub fn has_handed_over(&self, now: Moment, facts: &BrokerState<'_>) -> bool {
+        let is_replicated = || facts.metadata_replicated && !facts.has_waiting_producers && self.set.confirmed() >= facts.ends.written;
+        let has_successors = self.phase == Phase::Leading && !self.set.agreed().is_empty();
+        self.resigns_at.is_some_and(|at| now >= at || !has_successors && !facts.has_waiting_producers || is_replicated())
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
-        self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.holds(now, self.set.electable())
+        self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.is_valid(now, self.set.electable())
     }
 
     /// Whether no promise of the past binds anybody: earlier masters write no more, and this one needs none.
@@ -94,27 +94,27 @@ impl Master {
         self.may_write(now) && self.lease.has_no_promises(now)
     }
 
-    pub fn greeted(&mut self, slave: BrokerId, address: &str) {
+    pub fn record_slave_address(&mut self, slave: BrokerId, address: &str) {
         if self.addresses.len() < ADDRESSES_MAX || self.addresses.contains_key(&slave) {
             self.addresses.insert(slave, address.to_owned());
         }
     }
 
-    pub fn upkeep(&mut self, now: Moment, facts: &Facts<'_>, session: &Session, effects: &mut Vec<Effect>) {
-        if matches!(self.phase, Phase::Opening(_)) && facts.epochs_saved {
-            self.phase = Phase::Marking;
+    pub fn tick(&mut self, now: Moment, facts: &BrokerState<'_>, session: &ControllerSession, effects: &mut Vec<Effect>) {
+        if matches!(self.phase, Phase::SavingEpoch(_)) && facts.epochs_saved {
+            self.phase = Phase::AppendingMarker;
             self.set.open(now, self.start);
-            effects.push(Effect::Mark(self.term));
+            effects.push(Effect::AppendMarker(self.term));
         }
         if self.phase != Phase::Leading {
             return;
         }
-        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_told_slaves, true) {
-            effects.push(Effect::LastTables);
+        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_notified_slaves, true) {
+            effects.push(Effect::FinalMetadataSync);
         }
-        self.set.look(now, facts.ends, facts.links);
+        self.set.update(now, facts.ends, facts.links);
         if self.set.is_shrinking() && facts.ends.flushed < facts.ends.written {
-            effects.push(Effect::Sync);
+            effects.push(Effect::FlushLog);
         }
         if let Some(leader) = session.leader()
             && let Some(set) = self.set.propose(now, facts.ends.flushed)
@@ -123,61 +123,61 @@ impl Master {
                 Command { body: json::to_java(&set).into(), ..request(code::CONTROLLER_ALTER_SYNC_STATE_SET) };
             AlterSyncStateSetRequest {
                 broker_name: session.broker_name(),
-                master_id: self.me,
+                master_id: self.own_id,
                 master_epoch: self.term.0,
             }
             .encode(&mut command.ext);
             AlterFence { fences: true }.encode(&mut command.ext);
-            effects.push(Effect::Call(leader.to_string(), command, Question::Alter(self.term)));
+            effects.push(Effect::Call(leader.to_string(), command, ReplicaCall::AlterSyncStateSet(self.term)));
         }
-        if self.lease.asks(now) {
-            self.ask_for_promises(now, effects);
+        if self.lease.start_round_if_due(now) {
+            self.request_promises(now, effects);
         }
     }
 
-    fn ask_for_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    fn request_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         for slave in self.set.electable() {
             if let Some(address) = self.addresses.get(&slave) {
-                if !self.lease.asks_slave(slave) {
+                if !self.lease.try_begin_request(slave) {
                     continue;
                 }
                 let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
                 ReplicaGreeting {
-                    broker_id: self.me,
+                    broker_id: self.own_id,
                     master_epoch: self.term.0,
                     address: None,
                     promise: true,
                     releases: false,
                 }
                 .encode(&mut command.ext);
-                effects.push(Effect::Call(address.clone(), command, Question::Promise(self.term, slave, now)));
-            } else if self.set.keeps_up(now, slave) {
+                effects.push(Effect::Call(address.clone(), command, ReplicaCall::Promise(self.term, slave, now)));
+            } else if self.set.is_keeping_up(now, slave) {
                 // A Java slave promises nothing: that it still copies is all there is to know.
-                self.lease.promised(slave, now);
+                self.lease.record_promise(slave, now);
             }
         }
     }
 
-    pub fn promise_answered(&mut self, slave: BrokerId, sent: Moment, answer: Option<&Command>) {
-        self.lease.question_ended(slave);
-        let greeting = answer.and_then(|answer| ReplicaGreeting::decode(&answer.ext).ok());
+    pub fn on_promise_response(&mut self, slave: BrokerId, sent_at: Moment, response: Option<&Command>) {
+        self.lease.finish_request(slave);
+        let greeting = response.and_then(|response| ReplicaGreeting::decode(&response.ext).ok());
         if greeting.is_some_and(|greeting| greeting.promise && greeting.broker_id == slave) {
-            self.lease.promised(slave, sent);
+            self.lease.record_promise(slave, sent_at);
         }
     }
 
-    pub fn alter_answered(&mut self, now: Moment, answer: Option<Command>, is_java: bool) {
-        let verdict = answer.map_or(Verdict::Unknown, |answer| match answer.code {
-            response::SUCCESS => json::from_java(&answer.body.to_bytes()).map_or(Verdict::Unknown, Verdict::Agreed),
-            response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED if is_java => Verdict::Unchanged,
-            response::CONTROLLER_BROKER_NOT_ALIVE | response::CONTROLLER_INVALID_REPLICAS => Verdict::Refused,
-            _ => Verdict::Unknown,
+    pub fn on_alter_set_response(&mut self, now: Moment, response: Option<Command>, is_java: bool) {
+        let outcome = response.map_or(ProposalOutcome::Unknown, |response| match response.code {
+            response::SUCCESS => json::from_java(&response.body.to_bytes()).map_or(ProposalOutcome::Unknown, ProposalOutcome::Agreed),
+            response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED if is_java => ProposalOutcome::Unchanged,
+            response::CONTROLLER_BROKER_NOT_ALIVE | response::CONTROLLER_INVALID_REPLICAS => ProposalOutcome::Refused,
+            _ => ProposalOutcome::Unknown,
         });
-        self.set.answered(now, verdict);
+        self.set.on_proposal_outcome(now, outcome);
     }
 
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let deadlines = [Some(self.lease.next_question()), self.set.next_deadline(written), self.resigns_at];
+        let deadlines = [Some(self.lease.next_request_at()), self.set.next_deadline(written), self.resigns_at];
         deadlines.into_iter().flatten().min().filter(|_| self.phase == Phase::Leading)
     }
 }

@@ -41,36 +41,36 @@ use crate::protocol::ids::{BrokerId, Moment};
 use crate::protocol::raft::Term;
 
 pub use identity_files::ReplicaFile;
-pub(crate) use identity_files::recall;
+pub(crate) use identity_files::load_identity;
 pub use replica::Replica;
 pub use status::{ReplicaRole, ReplicaStatus};
 
 /// As a number of slaves that a message waits for: those of the SyncStateSet, whoever they are by then.
-pub(crate) const WHOLE_SET: usize = usize::MAX;
+pub(crate) const ALL_IN_SYNC_STATE_SET: usize = usize::MAX;
 
 /// Ids of replicas, in rising order.
-pub type Ids = SmallVec<[BrokerId; 4]>;
+pub type ReplicaIds = SmallVec<[BrokerId; 4]>;
 
 /// What a Controller or another replica was asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ReplicaCall {
     /// A heartbeat to the Controller at that place of the list, sent then; whether that one has long been silent.
     Heartbeat(usize, Moment, bool),
     /// The request with this code that leads on to an id or a role, to the Controller at that place, sent then.
-    Errand(i32, usize, Moment),
+    ControllerRequest(i32, usize, Moment),
     /// Another SyncStateSet, in this epoch.
-    Alter(Term),
+    AlterSyncStateSet(Term),
     /// Where the log of this epoch's master is.
-    Master(Term),
+    MasterHaAddress(Term),
     /// That a slave of this epoch does not lead, sent then.
     Promise(Term, BrokerId, Moment),
 }
 
-impl Question {
+impl ReplicaCall {
     /// Whether the next one goes over a new connection if this one gets no answer: after a partition TCP may take minutes to try the old one again.
     /// Not lightly with a Controller, since Java's takes a closed connection for a dead broker.
-    pub(crate) fn gives_connection_up(self) -> bool {
-        matches!(self, Question::Heartbeat(.., true) | Question::Master(_) | Question::Promise(..))
+    pub(crate) fn reconnects_on_timeout(self) -> bool {
+        matches!(self, ReplicaCall::Heartbeat(.., true) | ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..))
     }
 }
 
@@ -78,19 +78,19 @@ impl Question {
 #[derive(Debug)]
 enum Effect {
     /// Ask whoever has this address.
-    Call(String, Command, Question),
+    Call(String, Command, ReplicaCall),
     /// Write a file, or remove it.
     Save(ReplicaFile, Option<String>),
     /// Sync the log now.
-    Sync,
+    FlushLog,
     /// The log follows [`Replica::master`] from now on, or nobody.
     Follow,
     /// The master hands over: its slaves are to fetch its tables once more.
-    LastTables,
+    FinalMetadataSync,
     /// Append the first record of the epoch.
-    Mark(Term),
+    AppendMarker(Term),
     /// It is not the master of this epoch any more, nor on its way.
-    StepsDown { term: Term, has_led: bool },
+    StepDown { term: Term, has_led: bool },
 }
 
 fn request(code: i32) -> Command {

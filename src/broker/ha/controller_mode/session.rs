@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::identity_files::{Identity, ReplicaFile};
-use super::{Effect, Ids, Question, request};
+use super::{Effect, ReplicaIds, ReplicaCall, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::codes::{request as code, response};
@@ -28,7 +28,7 @@ use crate::protocol::{json, properties_text};
 const RETRY_MILLIS: i64 = 100;
 
 /// Heartbeats within one timeout at least: a lease outlasts some that are lost.
-const BEATS_PER_TIMEOUT: i64 = 4;
+const HEARTBEATS_PER_TIMEOUT: i64 = 4;
 
 /// What the Controller has decided for the group.
 #[derive(Clone, Debug, Default)]
@@ -37,21 +37,21 @@ pub(super) struct Assignment {
     /// Id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
     /// The life in which it was elected; Java does not know.
-    pub master_life: Option<i64>,
+    pub master_incarnation: Option<i64>,
     pub set: SyncStateSet,
     /// When the question was sent, and for how long from then nobody else is elected.
     pub lease: (Moment, i64),
     pub hand_over: bool,
     pub elects_unclean: bool,
     /// Whose heartbeats come; Java does not say.
-    pub alive: Option<Ids>,
+    pub alive: Option<ReplicaIds>,
 }
 
 /// What an answer means for the role.
-pub(super) enum News {
+pub(super) enum SessionUpdate {
     Assigned(Assignment),
     /// The Controller does not know this replica: what it has said before is void.
-    Forgotten,
+    UnknownReplica,
 }
 
 /// What a replica says of itself.
@@ -66,10 +66,10 @@ pub(super) struct Heartbeat {
 
 /// The next step to being known by the Controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Enrolment {
-    AskForId,
-    SaveApplication(Identity),
-    Apply(Identity),
+enum RegistrationStep {
+    GetNextId,
+    SaveTempIdentity(Identity),
+    ApplyId(Identity),
     SaveId(BrokerId),
     Register,
     Done,
@@ -77,7 +77,7 @@ enum Enrolment {
 
 /// A replica's dealings with its Controllers.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ControllerSession {
     group: BrokerIdentity,
     address: String,
     priority: i32,
@@ -85,61 +85,61 @@ pub(super) struct Session {
     interval: i64,
     /// `controllerAddr`, and behind them a leader that is not among them.
     controllers: Vec<Arc<str>>,
-    configured: usize,
+    configured_count: usize,
     /// When each has last answered a heartbeat, or its connection was given up.
-    heard: Vec<Moment>,
+    last_response_at: Vec<Moment>,
     /// Who owes the answer to the last heartbeat, and is left out once: a master that hears nothing would else put off its own replacement.
-    owes: Vec<bool>,
+    heartbeat_pending: Vec<bool>,
     leader: Option<usize>,
     /// Who was last asked for the leader.
-    asked: usize,
+    last_queried: usize,
     is_java: bool,
     id: Option<BrokerId>,
-    enrolment: Enrolment,
+    registration: RegistrationStep,
     /// When the next errand may go; `None` while one is under way.
-    errand_at: Option<Moment>,
+    next_request_at: Option<Moment>,
     /// Java's Controller is to be asked for an election in this name, and who is master.
-    election: Option<BrokerId>,
-    polls: bool,
+    election_candidate: Option<BrokerId>,
+    needs_poll: bool,
     /// Its `enableElectUncleanMaster`, once its leader has been asked.
     elects_unclean: Option<bool>,
-    beat_at: Moment,
-    reported: ReplicaReport,
+    next_heartbeat_at: Moment,
+    last_report: ReplicaReport,
     /// Why the last errand was in vain.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
-impl Session {
-    pub fn new((config, mode): (&Broker, &ControllerMode), identity: Option<Identity>, now: Moment) -> Session {
-        let (id, enrolment) = match identity {
-            None => (None, Enrolment::AskForId),
-            Some(Identity { id, check_code: None }) => (Some(id), Enrolment::Register),
-            Some(application) => (None, Enrolment::Apply(application)),
+impl ControllerSession {
+    pub fn new((config, mode): (&Broker, &ControllerMode), identity: Option<Identity>, now: Moment) -> ControllerSession {
+        let (id, registration) = match identity {
+            None => (None, RegistrationStep::GetNextId),
+            Some(Identity { id, check_code: None }) => (Some(id), RegistrationStep::Register),
+            Some(temp_identity) => (None, RegistrationStep::ApplyId(temp_identity)),
         };
         let timeout = millis(mode.heartbeat_timeout);
         let interval = millis(config.registration.heartbeat_interval.min(mode.metadata_period));
-        Session {
+        ControllerSession {
             group: config.identity.clone(),
             address: config.client_endpoint(),
             priority: mode.election_priority,
             timeout,
-            interval: interval.min(timeout / BEATS_PER_TIMEOUT),
+            interval: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
-            configured: mode.controllers.len(),
-            heard: vec![now; mode.controllers.len() + 1],
-            owes: vec![false; mode.controllers.len() + 1],
+            configured_count: mode.controllers.len(),
+            last_response_at: vec![now; mode.controllers.len() + 1],
+            heartbeat_pending: vec![false; mode.controllers.len() + 1],
             leader: None,
-            asked: 0,
+            last_queried: 0,
             is_java: false,
             id,
-            enrolment,
-            errand_at: Some(now),
-            election: None,
-            polls: false,
+            registration,
+            next_request_at: Some(now),
+            election_candidate: None,
+            needs_poll: false,
             elects_unclean: None,
-            beat_at: now,
-            reported: ReplicaReport::default(),
-            trouble: None,
+            next_heartbeat_at: now,
+            last_report: ReplicaReport::default(),
+            last_error: None,
         }
     }
 
@@ -159,39 +159,39 @@ impl Session {
         self.is_java
     }
 
-    pub fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    pub fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
     }
 
     /// There is news: the next heartbeat fetches it now.
-    pub fn hurry(&mut self, now: Moment) {
-        self.beat_at = now;
-        self.owes.fill(false);
+    pub fn heartbeat_now(&mut self, now: Moment) {
+        self.next_heartbeat_at = now;
+        self.heartbeat_pending.fill(false);
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        let beat = (self.enrolment == Enrolment::Done).then_some(self.beat_at);
-        self.errand_at.filter(|_| self.errand().is_some()).into_iter().chain(beat).min()
+        let heartbeat_at = (self.registration == RegistrationStep::Done).then_some(self.next_heartbeat_at);
+        self.next_request_at.filter(|_| self.next_request_code().is_some()).into_iter().chain(heartbeat_at).min()
     }
 
-    pub fn upkeep(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        if self.enrolment == Enrolment::Done && (now >= self.beat_at || heartbeat.report != self.reported) {
-            self.beat(now, heartbeat, effects);
+    pub fn tick(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
+        if self.registration == RegistrationStep::Done && (now >= self.next_heartbeat_at || heartbeat.report != self.last_report) {
+            self.send_heartbeats(now, heartbeat, effects);
         }
-        if self.errand_at.is_some_and(|at| now >= at)
-            && let Some(code) = self.errand()
+        if self.next_request_at.is_some_and(|at| now >= at)
+            && let Some(code) = self.next_request_code()
         {
-            self.errand_at = None;
-            self.asked = self.leader.unwrap_or((self.asked + 1) % self.configured);
-            let (address, command) = (self.controllers[self.asked].to_string(), self.take_errand(code));
-            effects.push(Effect::Call(address, command, Question::Errand(code, self.asked, now)));
+            self.next_request_at = None;
+            self.last_queried = self.leader.unwrap_or((self.last_queried + 1) % self.configured_count);
+            let (address, command) = (self.controllers[self.last_queried].to_string(), self.build_request(code));
+            effects.push(Effect::Call(address, command, ReplicaCall::ControllerRequest(code, self.last_queried, now)));
         }
     }
 
-    fn beat(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
+    fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
         let Heartbeat { report, log, confirmed, has_resigned, lacks_master } = heartbeat;
         // Java replaces a master only when it takes it for dead.
-        let plays_dead = self.is_java && (has_resigned || report.stopping);
+        let forces_expiry = self.is_java && (has_resigned || report.stopping);
         let mut command = request(code::BROKER_HEARTBEAT);
         BrokerHeartbeatRequest {
             cluster_name: &self.group.cluster,
@@ -201,57 +201,57 @@ impl Session {
             epoch: Some(log.epoch.0),
             max_offset: Some(log.end),
             confirm_offset: Some(confirmed),
-            heartbeat_timeout_millis: Some(if plays_dead { 0 } else { self.timeout }),
+            heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.timeout }),
             election_priority: Some(self.priority),
         }
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
         for (index, address) in self.controllers.iter().enumerate() {
-            if std::mem::take(&mut self.owes[index]) && report == self.reported {
+            if std::mem::take(&mut self.heartbeat_pending[index]) && report == self.last_report {
                 continue;
             }
-            self.owes[index] = true;
-            let is_silent = now.since(self.heard[index]) > self.timeout;
+            self.heartbeat_pending[index] = true;
+            let is_silent = now.since(self.last_response_at[index]) > self.timeout;
             if is_silent {
-                self.heard[index] = now;
+                self.last_response_at[index] = now;
             }
             effects.push(Effect::Call(
                 address.to_string(),
                 command.clone(),
-                Question::Heartbeat(index, now, is_silent),
+                ReplicaCall::Heartbeat(index, now, is_silent),
             ));
         }
-        self.election = match self.is_java {
+        self.election_candidate = match self.is_java {
             // In the Controller's own name, so that the epoch ends also when nobody else can be elected.
             true if has_resigned => Some(BrokerId(-1)),
             true if lacks_master && !report.learner && !report.stopping => self.id,
             _ => None,
         };
-        let is_urgent = plays_dead || self.is_java && lacks_master;
-        self.beat_at = now.plus(if is_urgent { self.interval.min(2 * RETRY_MILLIS) } else { self.interval });
-        self.reported = report;
+        let is_urgent = forces_expiry || self.is_java && lacks_master;
+        self.next_heartbeat_at = now.plus(if is_urgent { self.interval.min(2 * RETRY_MILLIS) } else { self.interval });
+        self.last_report = report;
     }
 
     /// The code of the next request, if one is needed.
-    fn errand(&self) -> Option<i32> {
-        match self.enrolment {
+    fn next_request_code(&self) -> Option<i32> {
+        match self.registration {
             _ if self.leader.is_none() => Some(code::CONTROLLER_GET_METADATA_INFO),
-            Enrolment::AskForId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
-            Enrolment::Apply(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
-            Enrolment::Register => Some(code::CONTROLLER_REGISTER_BROKER),
-            Enrolment::Done if self.polls && self.elects_unclean.is_none() => Some(code::GET_CONTROLLER_CONFIG),
-            Enrolment::Done if self.polls && self.election.is_some() => Some(code::CONTROLLER_ELECT_MASTER),
-            Enrolment::Done if self.polls => Some(code::CONTROLLER_GET_REPLICA_INFO),
-            Enrolment::Done | Enrolment::SaveApplication(_) | Enrolment::SaveId(_) => None,
+            RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
+            RegistrationStep::ApplyId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
+            RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
+            RegistrationStep::Done if self.needs_poll && self.elects_unclean.is_none() => Some(code::GET_CONTROLLER_CONFIG),
+            RegistrationStep::Done if self.needs_poll && self.election_candidate.is_some() => Some(code::CONTROLLER_ELECT_MASTER),
+            RegistrationStep::Done if self.needs_poll => Some(code::CONTROLLER_GET_REPLICA_INFO),
+            RegistrationStep::Done | RegistrationStep::SaveTempIdentity(_) | RegistrationStep::SaveId(_) => None,
         }
     }
 
-    fn take_errand(&mut self, code: i32) -> Command {
+    fn build_request(&mut self, code: i32) -> Command {
         let mut command = request(code);
         let (cluster_name, broker_name, ext) = (&*self.group.cluster, &*self.group.name, &mut command.ext);
-        match (code, &self.enrolment, self.id) {
+        match (code, &self.registration, self.id) {
             (code::CONTROLLER_GET_NEXT_BROKER_ID, ..) => GroupName { cluster_name, broker_name }.encode(ext),
-            (code::CONTROLLER_APPLY_BROKER_ID, Enrolment::Apply(Identity { id, check_code: Some(check_code) }), _) => {
+            (code::CONTROLLER_APPLY_BROKER_ID, RegistrationStep::ApplyId(Identity { id, check_code: Some(check_code) }), _) => {
                 ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: *id, check_code }.encode(ext);
                 AlterFence { fences: self.id == Some(*id) }.encode(ext);
             }
@@ -260,11 +260,11 @@ impl Session {
                     .encode(ext);
             }
             (code::CONTROLLER_ELECT_MASTER, ..) => {
-                let (cluster_name, broker_id) = (Some(cluster_name), self.election.take());
+                let (cluster_name, broker_id) = (Some(cluster_name), self.election_candidate.take());
                 ElectMasterRequest { cluster_name, broker_name, broker_id, designate: false }.encode(ext);
             }
             (code::CONTROLLER_GET_REPLICA_INFO, ..) => {
-                self.polls = false;
+                self.needs_poll = false;
                 ReplicaInfoRequest { broker_name }.encode(ext);
             }
             _ => {}
@@ -273,160 +273,160 @@ impl Session {
     }
 
     /// A file is written.
-    pub fn saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
-        match (file, self.enrolment.clone()) {
-            (ReplicaFile::Application, Enrolment::SaveApplication(identity)) => {
-                self.enrolment = Enrolment::Apply(identity)
+    pub fn on_file_saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
+        match (file, self.registration.clone()) {
+            (ReplicaFile::TempIdentity, RegistrationStep::SaveTempIdentity(identity)) => {
+                self.registration = RegistrationStep::ApplyId(identity)
             }
-            (ReplicaFile::Identity, Enrolment::SaveId(id)) => {
-                (self.id, self.enrolment) = (Some(id), Enrolment::Register);
-                effects.push(Effect::Save(ReplicaFile::Application, None));
+            (ReplicaFile::Identity, RegistrationStep::SaveId(id)) => {
+                (self.id, self.registration) = (Some(id), RegistrationStep::Register);
+                effects.push(Effect::Save(ReplicaFile::TempIdentity, None));
             }
             _ => {}
         }
     }
 
-    pub fn heartbeat_answered(
+    pub fn on_heartbeat_response(
         &mut self,
         now: Now,
-        (from, sent): (usize, Moment),
-        answer: Option<Command>,
-    ) -> Option<News> {
-        if answer.is_some() {
-            self.heard[from] = now.steady;
+        (controller_index, sent_at): (usize, Moment),
+        response: Option<Command>,
+    ) -> Option<SessionUpdate> {
+        if response.is_some() {
+            self.last_response_at[controller_index] = now.steady;
         }
-        self.owes[from] = false;
-        if answer.as_ref().is_some_and(is_unknown) && self.enrolment == Enrolment::Done {
-            return self.apply_again(now);
+        self.heartbeat_pending[controller_index] = false;
+        if response.as_ref().is_some_and(is_unknown_replica) && self.registration == RegistrationStep::Done {
+            return self.reapply_for_id(now);
         }
-        let Some(answer) = answer.filter(|answer| answer.code == response::SUCCESS) else {
-            self.leader.take_if(|leader| *leader == from);
+        let Some(response) = response.filter(|response| response.code == response::SUCCESS) else {
+            self.leader.take_if(|leader| *leader == controller_index);
             return None;
         };
-        let header = LeaseResponse::decode(&answer.ext).ok();
+        let header = LeaseResponse::decode(&response.ext).ok();
         self.is_java = header.is_none();
-        self.polls |= self.is_java && self.leader == Some(from);
+        self.needs_poll |= self.is_java && self.leader == Some(controller_index);
         let header = header?;
-        (self.leader, self.trouble) = (Some(from), None);
-        Some(News::Assigned(Assignment {
+        (self.leader, self.last_error) = (Some(controller_index), None);
+        Some(SessionUpdate::Assigned(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
-            master_life: header.master_life,
-            set: json::from_java(&answer.body.to_bytes()).ok()?,
-            lease: (sent, header.lease_millis.clamp(0, self.timeout)),
+            master_incarnation: header.master_life,
+            set: json::from_java(&response.body.to_bytes()).ok()?,
+            lease: (sent_at, header.lease_millis.clamp(0, self.timeout)),
             hand_over: header.hand_over,
             elects_unclean: header.elects_unclean,
             alive: header.alive_ids.map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
         }))
     }
 
-    pub fn errand_answered(
+    pub fn on_request_response(
         &mut self,
         now: Now,
-        (code, from, sent): (i32, usize, Moment),
-        answer: Result<Command, String>,
+        (code, controller_index, sent_at): (i32, usize, Moment),
+        response: Result<Command, String>,
         effects: &mut Vec<Effect>,
-    ) -> Option<News> {
-        self.errand_at = Some(now.steady);
-        match answer.and_then(|answer| self.take_answer(now, (code, from, sent), &answer, effects)) {
-            Ok(news) => news,
+    ) -> Option<SessionUpdate> {
+        self.next_request_at = Some(now.steady);
+        match response.and_then(|response| self.handle_response(now, (code, controller_index, sent_at), &response, effects)) {
+            Ok(update) => update,
             Err(reason) => {
-                let trouble = format!("{}: {reason}", self.controllers[from]);
-                if self.trouble.is_none() {
-                    tracing::info!(broker = %self.group, trouble, "looks for the leader of its Controllers");
+                let last_error = format!("{}: {reason}", self.controllers[controller_index]);
+                if self.last_error.is_none() {
+                    tracing::info!(broker = %self.group, last_error, "looks for the leader of its Controllers");
                 }
-                self.leader.take_if(|leader| *leader == from);
-                (self.errand_at, self.trouble) = (Some(now.steady.plus(RETRY_MILLIS)), Some(trouble));
+                self.leader.take_if(|leader| *leader == controller_index);
+                (self.next_request_at, self.last_error) = (Some(now.steady.plus(RETRY_MILLIS)), Some(last_error));
                 None
             }
         }
     }
 
-    fn take_answer(
+    fn handle_response(
         &mut self,
         now: Now,
-        (code, from, sent): (i32, usize, Moment),
-        answer: &Command,
+        (code, controller_index, sent_at): (i32, usize, Moment),
+        response: &Command,
         effects: &mut Vec<Effect>,
-    ) -> Result<Option<News>, String> {
-        match (code, answer.code, self.enrolment.clone()) {
-            (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => self.find_leader(now.steady, from, answer)?,
+    ) -> Result<Option<SessionUpdate>, String> {
+        match (code, response.code, self.registration.clone()) {
+            (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => self.find_leader(now.steady, controller_index, response)?,
             (code::CONTROLLER_GET_NEXT_BROKER_ID, response::SUCCESS, _) => {
-                let id = NextBrokerIdResponse::decode(&answer.ext).map_err(|error| error.to_string())?.next_broker_id;
-                let application = self.application(now, id);
-                effects.push(Effect::Save(ReplicaFile::Application, Some(application.to_file(&self.group))));
-                self.enrolment = Enrolment::SaveApplication(application);
+                let id = NextBrokerIdResponse::decode(&response.ext).map_err(|error| error.to_string())?.next_broker_id;
+                let temp_identity = self.new_temp_identity(now, id);
+                effects.push(Effect::Save(ReplicaFile::TempIdentity, Some(temp_identity.to_file_content(&self.group))));
+                self.registration = RegistrationStep::SaveTempIdentity(temp_identity);
             }
-            (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, Enrolment::Apply(Identity { id, .. })) => {
-                let content = Identity { id, check_code: None }.to_file(&self.group);
+            (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, RegistrationStep::ApplyId(Identity { id, .. })) => {
+                let content = Identity { id, check_code: None }.to_file_content(&self.group);
                 effects.push(Effect::Save(ReplicaFile::Identity, Some(content)));
-                self.enrolment = Enrolment::SaveId(id);
+                self.registration = RegistrationStep::SaveId(id);
             }
             // Another replica was quicker.
             (code::CONTROLLER_APPLY_BROKER_ID, response::CONTROLLER_BROKER_ID_INVALID, _) => {
-                self.enrolment = Enrolment::AskForId;
+                self.registration = RegistrationStep::GetNextId;
             }
-            (code::CONTROLLER_REGISTER_BROKER, response::SUCCESS, _) => self.enrolment = Enrolment::Done,
-            (code::CONTROLLER_REGISTER_BROKER | code::CONTROLLER_GET_REPLICA_INFO, ..) if is_unknown(answer) => {
-                return Ok(self.apply_again(now));
+            (code::CONTROLLER_REGISTER_BROKER, response::SUCCESS, _) => self.registration = RegistrationStep::Done,
+            (code::CONTROLLER_REGISTER_BROKER | code::CONTROLLER_GET_REPLICA_INFO, ..) if is_unknown_replica(response) => {
+                return Ok(self.reapply_for_id(now));
             }
             (code::GET_CONTROLLER_CONFIG, ..) => {
                 let keys =
-                    properties_text::parse(&String::from_utf8_lossy(&answer.body.to_bytes())).unwrap_or_default();
+                    properties_text::parse(&String::from_utf8_lossy(&response.body.to_bytes())).unwrap_or_default();
                 self.elects_unclean =
                     Some(keys.iter().any(|(key, value)| key == "enableElectUncleanMaster" && value == "true"));
             }
             // The question that follows tells what came of it.
             (code::CONTROLLER_ELECT_MASTER, ..) => {}
             (code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, _) => {
-                let header = MasterInfo::decode(&answer.ext).map_err(|error| error.to_string())?;
-                self.trouble = None;
-                return Ok(Some(News::Assigned(Assignment {
+                let header = MasterInfo::decode(&response.ext).map_err(|error| error.to_string())?;
+                self.last_error = None;
+                return Ok(Some(SessionUpdate::Assigned(Assignment {
                     epoch: Term(header.master_epoch.unwrap_or(0)),
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
-                    set: json::from_java(&answer.body.to_bytes()).map_err(|error| error.to_string())?,
-                    lease: (sent, self.timeout),
+                    set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
+                    lease: (sent_at, self.timeout),
                     elects_unclean: self.elects_unclean == Some(true),
                     ..Assignment::default()
                 })));
             }
-            (_, refusal, _) => {
-                return Err(format!("code {refusal}, {}", answer.remark.as_deref().unwrap_or("no remark")));
+            (_, error_code, _) => {
+                return Err(format!("code {error_code}, {}", response.remark.as_deref().unwrap_or("no remark")));
             }
         }
         Ok(None)
     }
 
-    fn find_leader(&mut self, now: Moment, from: usize, answer: &Command) -> Result<(), String> {
-        let header = ControllerMetadata::decode(&answer.ext).map_err(|error| error.to_string())?;
+    fn find_leader(&mut self, now: Moment, controller_index: usize, response: &Command) -> Result<(), String> {
+        let header = ControllerMetadata::decode(&response.ext).map_err(|error| error.to_string())?;
         let address = header.leader_address.filter(|address| !address.is_empty()).ok_or("it knows no leader")?;
         let known =
-            if header.is_leader { Some(from) } else { self.controllers.iter().position(|known| &**known == address) };
+            if header.is_leader { Some(controller_index) } else { self.controllers.iter().position(|known| &**known == address) };
         if known.is_none() {
-            self.controllers.truncate(self.configured);
+            self.controllers.truncate(self.configured_count);
             self.controllers.push(address.into());
         }
-        self.leader = self.leader.or(known).or(Some(self.configured));
+        self.leader = self.leader.or(known).or(Some(self.configured_count));
         self.elects_unclean = None;
-        self.beat_at = self.beat_at.min(now.plus(RETRY_MILLIS));
+        self.next_heartbeat_at = self.next_heartbeat_at.min(now.plus(RETRY_MILLIS));
         Ok(())
     }
 
-    fn application(&self, now: Now, id: BrokerId) -> Identity {
+    fn new_temp_identity(&self, now: Now, id: BrokerId) -> Identity {
         Identity { id, check_code: Some(format!("{};{}", self.address, now.wall.0)) }
     }
 
     /// The Controller has lost its store, or was told to forget this replica.
-    fn apply_again(&mut self, now: Now) -> Option<News> {
+    fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
         tracing::warn!(broker = %self.group, "the Controller does not know this replica, which applies for its id again");
-        self.enrolment = Enrolment::Apply(self.application(now, self.id?));
-        Some(News::Forgotten)
+        self.registration = RegistrationStep::ApplyId(self.new_temp_identity(now, self.id?));
+        Some(SessionUpdate::UnknownReplica)
     }
 }
 
-fn is_unknown(answer: &Command) -> bool {
+fn is_unknown_replica(response: &Command) -> bool {
     matches!(
-        answer.code,
+        response.code,
         response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED | response::CONTROLLER_BROKER_METADATA_NOT_EXIST
     )
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::Ids;
+use super::ReplicaIds;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::Term;
 
@@ -53,7 +53,7 @@ pub struct ReplicaStatus {
     /// Id and address of the master.
     pub master: Option<(BrokerId, Arc<str>)>,
     /// Who may be elected.
-    pub sync_state_set: Ids,
+    pub sync_state_set: ReplicaIds,
     /// The address of the Controllers' leader, while it answers.
     pub controller: Option<Arc<str>>,
     /// It may have lost bytes that it has acknowledged, and has not caught up since.

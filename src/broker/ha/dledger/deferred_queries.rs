@@ -16,54 +16,54 @@ const WAITING_MAX: usize = 10_000;
 
 /// Questions that wait, oldest first.
 #[derive(Debug, Default)]
-pub struct Early(VecDeque<Question>);
+pub struct DeferredQueries(VecDeque<DeferredQuery>);
 
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct DeferredQuery {
     pub(super) to: RequestId,
     pub(super) client: Client,
     pub(super) command: Command,
-    asked: Moment,
+    received_at: Moment,
 }
 
 /// Has a question wait.
-pub(crate) fn ask_later(
-    early: &mut Early,
+pub(crate) fn defer_query(
+    deferred_queries: &mut DeferredQueries,
     turn: &Turn,
     to: RequestId,
     client: &Client,
     command: &mut Command,
 ) -> Result<(), Error> {
-    if early.0.len() >= WAITING_MAX {
-        return Err(not_known());
+    if deferred_queries.0.len() >= WAITING_MAX {
+        return Err(commit_unknown_error());
     }
     let (client, command) = (client.clone(), std::mem::take(command));
-    early.0.push_back(Question { to, client, command, asked: turn.time.steady });
+    deferred_queries.0.push_back(DeferredQuery { to, client, command, received_at: turn.time.steady });
     Ok(())
 }
 
-pub(super) fn not_known() -> Error {
+pub(super) fn commit_unknown_error() -> Error {
     let reason = "this broker does not know yet what its group has committed, try again";
     Error::Busy { reason: reason.to_owned() }
 }
 
-impl Early {
+impl DeferredQueries {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// When the oldest query times out.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.0.front().map(|oldest| oldest.asked.plus(WAIT_MILLIS))
+        self.0.front().map(|oldest| oldest.received_at.plus(WAIT_MILLIS))
     }
 
     /// Removes all queries, oldest first.
-    pub(super) fn take_all(&mut self) -> VecDeque<Question> {
+    pub(super) fn take_all(&mut self) -> VecDeque<DeferredQuery> {
         std::mem::take(&mut self.0)
     }
 
     /// Removes the oldest query if it has timed out.
-    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<Question> {
-        self.0.pop_front_if(|question| now.since(question.asked) >= WAIT_MILLIS)
+    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<DeferredQuery> {
+        self.0.pop_front_if(|query| now.since(query.received_at) >= WAIT_MILLIS)
     }
 }

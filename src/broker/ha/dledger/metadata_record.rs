@@ -28,14 +28,14 @@ pub const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// What an entry is from the record on; none when it is gone.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Changed {
+pub(super) enum MetadataChange {
     Topic { name: Arc<str>, config: Option<TopicConfig> },
     Group { name: Arc<str>, entry: Option<GroupEntry> },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-enum Table {
+enum TableKind {
     #[default]
     Topic,
     Group,
@@ -43,36 +43,36 @@ enum Table {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Body {
+struct RecordBody {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     forbidden: BTreeMap<String, i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group_config: Option<SubscriptionGroupConfig>,
     name: String,
-    table: Table,
+    table: TableKind,
     #[serde(skip_serializing_if = "Option::is_none")]
     topic_config: Option<TopicConfig>,
 }
 
-impl Changed {
+impl MetadataChange {
     /// Reads a record's body.
     ///
     /// # Errors
     /// When it is not one of these.
-    pub(super) fn from_body(body: &[u8]) -> Result<Changed, json::JsonError> {
-        let Body { forbidden, group_config, name, table, topic_config } = json::from_java(body)?;
+    pub(super) fn from_body(body: &[u8]) -> Result<MetadataChange, json::JsonError> {
+        let RecordBody { forbidden, group_config, name, table, topic_config } = json::from_java(body)?;
         let name: Arc<str> = name.into();
         Ok(match table {
-            Table::Topic => {
+            TableKind::Topic => {
                 let config = topic_config.map(|config| TopicConfig { topic_name: name.to_string(), ..config });
-                Changed::Topic { name, config }
+                MetadataChange::Topic { name, config }
             }
-            Table::Group => {
+            TableKind::Group => {
                 let entry = |config| {
                     let config = SubscriptionGroupConfig { group_name: name.to_string(), ..config };
                     GroupEntry { config: Arc::new(config), forbidden }
                 };
-                Changed::Group { entry: group_config.map(entry), name }
+                MetadataChange::Group { entry: group_config.map(entry), name }
             }
         })
     }
@@ -80,23 +80,23 @@ impl Changed {
     /// The record's body.
     pub(super) fn to_body(&self) -> Vec<u8> {
         json::to_java(&match self {
-            Changed::Topic { name, config } => {
-                Body { name: name.to_string(), table: Table::Topic, topic_config: config.clone(), ..Body::default() }
+            MetadataChange::Topic { name, config } => {
+                RecordBody { name: name.to_string(), table: TableKind::Topic, topic_config: config.clone(), ..RecordBody::default() }
             }
-            Changed::Group { name, entry } => Body {
+            MetadataChange::Group { name, entry } => RecordBody {
                 forbidden: entry.as_ref().map(|entry| entry.forbidden.clone()).unwrap_or_default(),
                 group_config: entry.as_ref().map(|entry| (*entry.config).clone()),
                 name: name.to_string(),
-                table: Table::Group,
-                ..Body::default()
+                table: TableKind::Group,
+                ..RecordBody::default()
             },
         })
     }
 
     /// The topic that is gone by this.
-    pub(super) fn gone_topic(&self) -> Option<&Arc<str>> {
+    pub(super) fn deleted_topic(&self) -> Option<&Arc<str>> {
         match self {
-            Changed::Topic { name, config: None } => Some(name),
+            MetadataChange::Topic { name, config: None } => Some(name),
             _ => None,
         }
     }
@@ -105,8 +105,8 @@ impl Changed {
     pub(super) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
         let mut properties = String::new();
         // No queue has a name with a control character, so nothing is forgotten for one.
-        if let Some(name) = self.gone_topic().filter(|name| !name.contains(char::is_control)) {
-            properties::append(&mut properties, key::GONE_TOPIC, name);
+        if let Some(name) = self.deleted_topic().filter(|name| !name.contains(char::is_control)) {
+            properties::append(&mut properties, key::DELETED_TOPIC, name);
         }
         system_message(topic_name::DLEDGER_TABLES, now, host, properties, body.into())
     }
@@ -116,15 +116,15 @@ impl Changed {
 mod tests {
     use super::*;
 
-    fn check(changed: &Changed, body: &str) {
-        assert_eq!(String::from_utf8(changed.to_body()).unwrap(), body);
-        assert_eq!(Changed::from_body(body.as_bytes()).unwrap(), *changed);
+    fn check(change: &MetadataChange, body: &str) {
+        assert_eq!(String::from_utf8(change.to_body()).unwrap(), body);
+        assert_eq!(MetadataChange::from_body(body.as_bytes()).unwrap(), *change);
     }
 
     #[test]
-    fn an_entry_is_whole_in_its_record() {
+    fn record_round_trips_the_complete_entry() {
         let config = TopicConfig { topic_name: "t".to_owned(), perm: 4, ..TopicConfig::default() };
-        let topic = |config| Changed::Topic { name: "t".into(), config };
+        let topic = |config| MetadataChange::Topic { name: "t".into(), config };
         check(
             &topic(Some(config)),
             r#"{"name":"t","table":"TOPIC","topicConfig":{"attributes":{},"order":false,"perm":4,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":16}}"#,
@@ -135,22 +135,22 @@ mod tests {
         let forbidden = BTreeMap::from([("t".to_owned(), 4)]);
         let entry = Some(GroupEntry { config: Arc::new(config), forbidden });
         check(
-            &Changed::Group { name: "g".into(), entry },
+            &MetadataChange::Group { name: "g".into(), entry },
             &format!(r#"{{"forbidden":{{"t":4}},"groupConfig":{text},"name":"g","table":"GROUP"}}"#),
         );
-        check(&Changed::Group { name: "g".into(), entry: None }, r#"{"name":"g","table":"GROUP"}"#);
-        assert!(Changed::from_body(b"term 7 of g: n0 leads").is_err());
+        check(&MetadataChange::Group { name: "g".into(), entry: None }, r#"{"name":"g","table":"GROUP"}"#);
+        assert!(MetadataChange::from_body(b"term 7 of g: n0 leads").is_err());
     }
 
     #[test]
-    fn only_a_topic_that_is_gone_says_so_to_the_store() {
-        let check = |changed: Changed, properties: &str| {
-            let message = changed.to_message(Millis(1), ([127, 0, 0, 1], 1).into(), changed.to_body());
+    fn only_topic_deletion_sets_the_deletion_property() {
+        let check = |change: MetadataChange, properties: &str| {
+            let message = change.to_message(Millis(1), ([127, 0, 0, 1], 1).into(), change.to_body());
             assert_eq!(message.properties, properties.as_bytes());
         };
-        check(Changed::Topic { name: "t".into(), config: None }, "MQC_GONE_TOPIC\u{1}t\u{2}");
-        check(Changed::Topic { name: "t\u{2}x".into(), config: None }, "");
-        check(Changed::Topic { name: "t".into(), config: Some(TopicConfig::default()) }, "");
-        check(Changed::Group { name: "t".into(), entry: None }, "");
+        check(MetadataChange::Topic { name: "t".into(), config: None }, "MQC_GONE_TOPIC\u{1}t\u{2}");
+        check(MetadataChange::Topic { name: "t\u{2}x".into(), config: None }, "");
+        check(MetadataChange::Topic { name: "t".into(), config: Some(TopicConfig::default()) }, "");
+        check(MetadataChange::Group { name: "t".into(), entry: None }, "");
     }
 }

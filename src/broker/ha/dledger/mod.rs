@@ -38,7 +38,7 @@ use crate::protocol::raft::MemberId;
 use crate::protocol::topic_name;
 
 pub use crate::quorum::{Member, RaftStatus};
-pub use state_file::{Life, begin_anew, gives_log_up, open_state};
+pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending, open_state};
 
 /// The topic of markers: the first record of each epoch, so that none is empty. Not in the table of topics; Java opens a directory with
 /// it as any other.
@@ -49,8 +49,8 @@ pub(crate) const PENDING_MAX: usize = 10_000;
 
 /// A member that leaves.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::broker) struct Leaving {
+pub(in crate::broker) struct PendingShutdown {
     /// Who led when it was told to stop.
     leader: Option<MemberId>,
-    pub(in crate::broker) until: Moment,
+    pub(in crate::broker) deadline: Moment,
 }

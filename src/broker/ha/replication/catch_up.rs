@@ -11,79 +11,79 @@
 
 use crate::protocol::ids::PhysicalOffset;
 
-pub(crate) use super::catch_up_task::Asking;
+pub(crate) use super::catch_up_task::MasterOffsetPoller;
 
 /// The broker that is copied, as far as known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Original {
+pub enum UpstreamStatus {
     /// It was not asked yet, or has not said yet how much there is.
     #[default]
-    Unheard,
+    Unknown,
     /// It does not answer.
-    Away,
+    Unreachable,
     /// It lives, and what is to be copied ends there.
-    Ends(PhysicalOffset),
+    EndsAt(PhysicalOffset),
 }
 
 /// How far a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Copying {
+pub struct CatchUpStatus {
     /// The end of what it has.
     pub end: PhysicalOffset,
     /// What there is to have.
-    pub original: Original,
+    pub upstream: UpstreamStatus,
     /// Whether bytes can come.
     pub is_linked: bool,
     /// Whether it has caught up.
     pub has_caught_up: bool,
 }
 
-impl Copying {
+impl CatchUpStatus {
     /// Bytes that it lacks, as far as known.
     #[must_use]
-    pub fn behind(&self) -> Option<i64> {
-        match self.original {
-            Original::Ends(end) => Some((end - self.end).max(0)),
-            Original::Unheard | Original::Away => None,
+    pub fn lag_bytes(&self) -> Option<i64> {
+        match self.upstream {
+            UpstreamStatus::EndsAt(end) => Some((end - self.end).max(0)),
+            UpstreamStatus::Unknown | UpstreamStatus::Unreachable => None,
         }
     }
 
     /// Whether it is to be waited for: the other one lives and has what this one lacks.
     #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        self.original != Original::Away && !self.has_caught_up
+    pub fn is_catching_up(&self) -> bool {
+        self.upstream != UpstreamStatus::Unreachable && !self.has_caught_up
     }
 }
 
 /// What a copy knows of itself and of whom it copies.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
-    original: Original,
+    upstream: UpstreamStatus,
     has_caught_up: bool,
 }
 
 impl CatchUp {
-    pub(crate) fn original(&self) -> Original {
-        self.original
+    pub(crate) fn upstream(&self) -> UpstreamStatus {
+        self.upstream
     }
 
     /// News of the other one. One that lives and is not followed may have what never comes here.
-    pub(crate) fn heard(&mut self, original: Original, is_linked: bool) {
-        self.original = original;
-        if matches!(original, Original::Ends(_)) && !is_linked {
+    pub(crate) fn on_upstream_status(&mut self, upstream: UpstreamStatus, is_linked: bool) {
+        self.upstream = upstream;
+        if matches!(upstream, UpstreamStatus::EndsAt(_)) && !is_linked {
             self.has_caught_up = false;
         }
     }
 
     /// How far it is now; `gap_max` is how far behind one that has caught up may fall.
-    pub(crate) fn look(&mut self, end: PhysicalOffset, is_linked: bool, gap_max: i64) -> Copying {
-        if let Original::Ends(original) = self.original
+    pub(crate) fn update(&mut self, end: PhysicalOffset, is_linked: bool, max_gap: i64) -> CatchUpStatus {
+        if let UpstreamStatus::EndsAt(upstream_end) = self.upstream
             && is_linked
         {
-            let behind = original - end;
-            self.has_caught_up = behind <= 0 || self.has_caught_up && behind <= gap_max;
+            let lag = upstream_end - end;
+            self.has_caught_up = lag <= 0 || self.has_caught_up && lag <= max_gap;
         }
-        Copying { end, original: self.original, is_linked, has_caught_up: self.has_caught_up }
+        CatchUpStatus { end, upstream: self.upstream, is_linked, has_caught_up: self.has_caught_up }
     }
 }
 
@@ -92,44 +92,44 @@ mod tests {
     use super::*;
 
     /// Whether it is waited for, after each step: what was heard if anything, the own end, and whether the link stands.
-    fn check(steps: &[(Option<Original>, i64, bool, bool)]) {
-        let mut copy = CatchUp::default();
-        for (number, &(heard, end, is_linked, awaited)) in steps.iter().enumerate() {
-            if let Some(original) = heard {
-                copy.heard(original, is_linked);
+    fn check(steps: &[(Option<UpstreamStatus>, i64, bool, bool)]) {
+        let mut catch_up = CatchUp::default();
+        for (number, &(reported, end, is_linked, is_catching_up)) in steps.iter().enumerate() {
+            if let Some(upstream) = reported {
+                catch_up.on_upstream_status(upstream, is_linked);
             }
-            let copying = copy.look(PhysicalOffset(end), is_linked, 100);
-            assert_eq!(copying.is_awaited(), awaited, "step {number}: {copying:?}");
+            let status = catch_up.update(PhysicalOffset(end), is_linked, 100);
+            assert_eq!(status.is_catching_up(), is_catching_up, "step {number}: {status:?}");
         }
     }
 
-    fn ends(end: i64) -> Option<Original> {
-        Some(Original::Ends(PhysicalOffset(end)))
+    fn ends_at(end: i64) -> Option<UpstreamStatus> {
+        Some(UpstreamStatus::EndsAt(PhysicalOffset(end)))
     }
 
     #[test]
-    fn a_copy_is_waited_for_until_it_has_everything_and_again_when_it_falls_behind() {
+    fn a_replica_is_catching_up_until_it_has_everything_and_again_when_it_falls_behind() {
         check(&[
             (None, 0, false, true),
-            (ends(50), 0, true, true),
+            (ends_at(50), 0, true, true),
             (None, 49, true, true),
             (None, 50, true, false),
-            (ends(150), 50, true, false),
-            (ends(151), 50, true, true),
+            (ends_at(150), 50, true, false),
+            (ends_at(151), 50, true, true),
             (None, 150, true, true),
             (None, 151, true, false),
         ]);
     }
 
     #[test]
-    fn nobody_waits_for_the_copy_of_one_that_is_away() {
-        check(&[(Some(Original::Away), 0, false, false), (ends(50), 0, false, true), (ends(50), 50, true, false)]);
+    fn a_replica_of_an_unreachable_master_is_not_catching_up() {
+        check(&[(Some(UpstreamStatus::Unreachable), 0, false, false), (ends_at(50), 0, false, true), (ends_at(50), 50, true, false)]);
         // It went: nothing changes. It is back and not followed, even with nothing: what is here may be the only copy.
         check(&[
-            (ends(50), 50, true, false),
+            (ends_at(50), 50, true, false),
             (None, 50, false, false),
-            (Some(Original::Away), 50, false, false),
-            (ends(0), 50, false, true),
+            (Some(UpstreamStatus::Unreachable), 50, false, false),
+            (ends_at(0), 50, false, true),
         ]);
     }
 }

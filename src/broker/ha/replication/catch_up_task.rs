@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::catch_up::Original;
+use super::catch_up::UpstreamStatus;
 use crate::broker::Upstream;
 use crate::broker::engine::event::Event;
 use crate::broker::runtime::actor::Inbound;
@@ -18,47 +18,47 @@ use crate::protocol::json;
 use crate::remoting::Client;
 
 /// The pause between two questions.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A master that takes longer counts as away.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the master of one slave until the slave's actor ends.
-pub(crate) struct Asking {
+pub(crate) struct MasterOffsetPoller {
     client: Client,
     upstream: watch::Receiver<Upstream>,
     results: Sender<Inbound>,
     /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
-    own: String,
+    own_address: String,
 }
 
-impl Asking {
+impl MasterOffsetPoller {
     pub(in crate::broker) fn new(
         config: &Broker,
         (client, upstream): (Client, watch::Receiver<Upstream>),
         results: Sender<Inbound>,
-    ) -> Asking {
-        let own = config.client_endpoint();
-        Asking { client, upstream, results, own }
+    ) -> MasterOffsetPoller {
+        let own_address = config.client_endpoint();
+        MasterOffsetPoller { client, upstream, results, own_address }
     }
 
     pub(in crate::broker) async fn run(mut self) {
-        let ended = self.results.clone();
+        let mailbox = self.results.clone();
         tokio::select! {
-            () = ended.closed() => {}
-            () = self.keep_asking() => {}
+            () = mailbox.closed() => {}
+            () = self.poll_loop() => {}
         }
     }
 
     /// Ends when nobody will know a master any more.
-    async fn keep_asking(&mut self) {
+    async fn poll_loop(&mut self) {
         loop {
-            let master = self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own);
+            let master = self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             let pause = if let Some(master) = master {
-                let original = ask(&self.client, &master).await;
+                let status = query_master(&self.client, &master).await;
                 // An error says that the slave has ended.
-                let _ended = self.results.send(Inbound::Event(Event::Original(original))).await;
-                EVERY
+                let _ended = self.results.send(Inbound::Event(Event::MasterStatus(status))).await;
+                POLL_INTERVAL
             } else {
                 Duration::MAX
             };
@@ -70,27 +70,27 @@ impl Asking {
     }
 }
 
-async fn ask(client: &Client, master: &str) -> Original {
-    let question = |code| client.call(master, Command { code, ..Command::default() }, ANSWER_TIMEOUT);
-    let end = match question(request::GET_BROKER_HA_STATUS).await {
-        Ok(answer) if answer.code == response::SUCCESS => end_in_status(&answer),
+async fn query_master(client: &Client, master: &str) -> UpstreamStatus {
+    let call = |code| client.call(master, Command { code, ..Command::default() }, RESPONSE_TIMEOUT);
+    let end = match call(request::GET_BROKER_HA_STATUS).await {
+        Ok(response) if response.code == response::SUCCESS => max_offset_from_ha_status(&response),
         // Masters before 5.0 do not know that question; this one costs more.
-        Ok(_) => match question(request::GET_BROKER_RUNTIME_INFO).await {
-            Ok(answer) => end_in_table(&answer),
+        Ok(_) => match call(request::GET_BROKER_RUNTIME_INFO).await {
+            Ok(response) => max_offset_from_runtime_info(&response),
             Err(_) => None,
         },
         Err(_) => None,
     };
-    end.map_or(Original::Away, Original::Ends)
+    end.map_or(UpstreamStatus::Unreachable, UpstreamStatus::EndsAt)
 }
 
 /// None when it is a slave's.
-fn end_in_status(answer: &Command) -> Option<PhysicalOffset> {
-    let status = json::from_java::<HaRuntimeInfo>(&answer.body.to_bytes()).ok()?;
+fn max_offset_from_ha_status(response: &Command) -> Option<PhysicalOffset> {
+    let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).ok()?;
     status.master.then_some(PhysicalOffset(status.master_commit_log_max_offset))
 }
 
-fn end_in_table(answer: &Command) -> Option<PhysicalOffset> {
-    let table = json::from_java::<KvTable>(&answer.body.to_bytes()).ok()?.table;
+fn max_offset_from_runtime_info(response: &Command) -> Option<PhysicalOffset> {
+    let table = json::from_java::<KvTable>(&response.body.to_bytes()).ok()?.table;
     table.get("commitLogMaxOffset")?.parse().ok().map(PhysicalOffset)
 }

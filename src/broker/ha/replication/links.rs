@@ -10,45 +10,45 @@ use crate::replication::rate::Rate;
 
 /// The other members of a broker's group.
 #[derive(Debug, Default)]
-pub struct Replicas {
+pub struct ReplicationLinks {
     /// What followers had whose links are gone.
-    pub left: BTreeMap<Replica, PhysicalOffset>,
+    pub disconnected: BTreeMap<Replica, PhysicalOffset>,
     /// What their links carry.
     pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
     /// The leader this broker follows now.
     pub following: Option<String>,
     /// When the leader last sent something, and when the link was last made.
-    pub heard: Millis,
+    pub last_contact: Millis,
     /// Counts what was heard of leaders, so that it can be told whether anything came since.
-    pub heard_so_far: u64,
+    pub contact_count: u64,
     /// Whether the leader's log and this one are known to be one.
-    pub agrees: bool,
+    pub logs_match: bool,
     /// Why nothing is copied of the master, or by a slave of this one.
-    pub apart: Option<String>,
+    pub divergence_reason: Option<String>,
     /// What `mqadmin resetMasterFlushOffset` has set.
     pub master_flushed: PhysicalOffset,
     /// What the leader sends.
     pub rate: Rate,
     /// The broker is to stop, and waits for followers no longer than that.
-    pub leaves_at: Option<Moment>,
+    pub shutdown_deadline: Option<Moment>,
 }
 
-impl Replicas {
+impl ReplicationLinks {
     /// A link is gone.
-    pub(super) fn went(&mut self, session: SessionId, progress: &mut Progress) {
+    pub(super) fn on_closed(&mut self, session: SessionId, progress: &mut Progress) {
         self.traffic.remove(&session);
-        if let Some(Session { replica, acknowledged, .. }) = progress.closed(session) {
-            self.left.insert(replica, acknowledged);
+        if let Some(Session { replica, acknowledged, .. }) = progress.on_closed(session) {
+            self.disconnected.insert(replica, acknowledged);
         }
     }
 
     /// A follower is there. A Java slave is known by its host only: one that comes from another host takes the place of one that is gone.
-    pub(crate) fn came(&mut self, replica: Replica) {
-        if self.left.remove(&replica).is_none()
+    pub(crate) fn on_opened(&mut self, replica: Replica) {
+        if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica
-            && let Some(gone) = self.left.keys().copied().find(|known| matches!(known, Replica::Host(_)))
+            && let Some(gone) = self.disconnected.keys().copied().find(|known| matches!(known, Replica::Host(_)))
         {
-            self.left.remove(&gone);
+            self.disconnected.remove(&gone);
         }
     }
 }

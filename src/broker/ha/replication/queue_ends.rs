@@ -9,7 +9,7 @@
 //! Without them a quiet queue would count from 0 once this broker leads, and groups that stand further on would get none of its messages. A broker
 //! of ours says all of them at once. A Java master is asked for its topics and for the end of each queue. What the log itself says wins.
 //!
-//! Invariant: a member of a DLedger group has no byte of a log that begins late before it has them. A slave waits [`PATIENCE_MILLIS`] for a master that
+//! Invariant: a member of a DLedger group has no byte of a log that begins late before it has them. A slave waits [`WAIT_TIMEOUT_MILLIS`] for a master that
 //! cannot be asked, because a copy with wrong numbers is better than none; it goes on asking, in later lives too.
 
 use crate::protocol::body::queue_ends::QueueEnds;
@@ -27,26 +27,26 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 
 /// A slave copies a log that begins late after this long without them.
-const PATIENCE_MILLIS: i64 = 30_000;
+const WAIT_TIMEOUT_MILLIS: i64 = 30_000;
 /// The pause after a question that was in vain, and before one that has to be asked again.
 const RETRY_MILLIS: i64 = 1_000;
 
 /// What a copy knows of its need for them.
 #[derive(Debug, Default)]
-pub(crate) struct Ends {
+pub(crate) struct QueueEndsFetcher {
     /// Since when a log waits for them.
-    since: Option<Moment>,
-    is_wanted: bool,
-    is_asking: bool,
+    waiting_since: Option<Moment>,
+    is_needed: bool,
+    is_query_in_flight: bool,
     /// The answer that is under way speaks of another log.
     is_outdated: bool,
-    next_at: Moment,
-    asking: Asking,
+    next_query_at: Moment,
+    stage: FetchStage,
 }
 
 /// What is asked for next.
 #[derive(Debug, Default)]
-enum Asking {
+enum FetchStage {
     /// All of them, of a broker of ours.
     #[default]
     All,
@@ -55,20 +55,20 @@ enum Asking {
     /// Its topics.
     Topics { position: i64 },
     /// The end of the last queue of the last topic. Each topic has so many queues that were not asked for yet.
-    Queue { topics: Vec<(String, i32)>, told: QueueEnds },
+    Queue { topics: Vec<(String, i32)>, ends: QueueEnds },
 }
 
-impl Asking {
-    fn question(&self) -> Command {
+impl FetchStage {
+    fn request(&self) -> Command {
         let code = match self {
-            Asking::All => own::QUEUE_ENDS,
-            Asking::Position => request::GET_BROKER_RUNTIME_INFO,
+            FetchStage::All => own::QUEUE_ENDS,
+            FetchStage::Position => request::GET_BROKER_RUNTIME_INFO,
             // Without a page: all of them.
-            Asking::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
-            Asking::Queue { .. } => request::GET_MAX_OFFSET,
+            FetchStage::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
+            FetchStage::Queue { .. } => request::GET_MAX_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
-        if let Asking::Queue { topics, .. } = self
+        if let FetchStage::Queue { topics, .. } = self
             && let Some((topic, queues)) = topics.last()
         {
             MaxOffsetRequest { topic, queue_id: QueueId(queues - 1), committed: true }.encode(&mut command.ext);
@@ -77,91 +77,91 @@ impl Asking {
     }
 
     /// Goes on with the answer; the ends when that was the last one.
-    fn take(&mut self, answer: &Command) -> Result<Option<QueueEnds>, String> {
-        let is_java = matches!(self, Asking::All) && answer.code == response::REQUEST_CODE_NOT_SUPPORTED;
-        if answer.code != response::SUCCESS && !is_java {
-            return Err(format!("code {}: {}", answer.code, answer.remark.as_deref().unwrap_or("no remark")));
+    fn on_response(&mut self, response: &Command) -> Result<Option<QueueEnds>, String> {
+        let is_java = matches!(self, FetchStage::All) && response.code == response::REQUEST_CODE_NOT_SUPPORTED;
+        if response.code != response::SUCCESS && !is_java {
+            return Err(format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark")));
         }
-        let body = answer.body.to_bytes();
-        let wrong = |error: json::JsonError| error.to_string();
+        let body = response.body.to_bytes();
+        let to_message = |error: json::JsonError| error.to_string();
         *self = match std::mem::take(self) {
-            Asking::All if is_java => Asking::Position,
-            Asking::All => return json::from_java(&body).map(Some).map_err(wrong),
-            Asking::Position => {
-                let KvTable { table } = json::from_java(&body).map_err(wrong)?;
+            FetchStage::All if is_java => FetchStage::Position,
+            FetchStage::All => return json::from_java(&body).map(Some).map_err(to_message),
+            FetchStage::Position => {
+                let KvTable { table } = json::from_java(&body).map_err(to_message)?;
                 let number = |name| table.get(name).and_then(|value: &String| value.parse::<i64>().ok());
                 let end = number("commitLogMaxOffset").ok_or("it does not say where its log ends")?;
-                Asking::Topics { position: end - number("dispatchBehindBytes").unwrap_or(0).max(0) }
+                FetchStage::Topics { position: end - number("dispatchBehindBytes").unwrap_or(0).max(0) }
             }
-            Asking::Topics { position } => {
-                let table: TopicConfigTable = json::from_java(&body).map_err(wrong)?;
+            FetchStage::Topics { position } => {
+                let table: TopicConfigTable = json::from_java(&body).map_err(to_message)?;
                 let queues = table.topic_config_table.into_iter();
                 let queues = queues.map(|(topic, config)| (topic, config.read_queue_nums.max(config.write_queue_nums)));
-                let told = QueueEnds { position, ..QueueEnds::default() };
-                Asking::Queue { topics: queues.filter(|(_, queues)| *queues > 0).collect(), told }
+                let ends = QueueEnds { position, ..QueueEnds::default() };
+                FetchStage::Queue { topics: queues.filter(|(_, queues)| *queues > 0).collect(), ends }
             }
-            Asking::Queue { mut topics, mut told } => {
-                let end = OffsetResponse::decode(&answer.ext).map_err(|error| error.to_string())?.offset.0;
+            FetchStage::Queue { mut topics, mut ends } => {
+                let end = OffsetResponse::decode(&response.ext).map_err(|error| error.to_string())?.offset.0;
                 if let Some((topic, queues)) = topics.last_mut() {
                     *queues -= 1;
                     if end > 0 {
-                        told.ends.entry(topic.clone()).or_default().insert(*queues, end);
+                        ends.ends.entry(topic.clone()).or_default().insert(*queues, end);
                     }
                 }
                 topics.pop_if(|(_, queues)| *queues == 0);
-                Asking::Queue { topics, told }
+                FetchStage::Queue { topics, ends }
             }
         };
-        let Asking::Queue { topics, told } = self else { return Ok(None) };
-        let told = topics.is_empty().then(|| std::mem::take(told));
-        if told.is_some() {
-            *self = Asking::All;
+        let FetchStage::Queue { topics, ends } = self else { return Ok(None) };
+        let ends = topics.is_empty().then(|| std::mem::take(ends));
+        if ends.is_some() {
+            *self = FetchStage::All;
         }
-        Ok(told)
+        Ok(ends)
     }
 }
 
-impl Ends {
+impl QueueEndsFetcher {
     /// Whether a log may begin at `at`, when `known` is how far that of its leader had gone when it said where its queues end: what comes
     /// from `at` on counts itself.
     pub(super) fn has_ends_for(
         &self,
         turn: &Turn,
         at: PhysicalOffset,
-        known: Option<PhysicalOffset>,
+        known_position: Option<PhysicalOffset>,
         in_dledger: bool,
     ) -> bool {
-        let waited = self.since.map_or(0, |since| turn.time.steady.since(since));
-        known.is_some_and(|known| at <= known) || !in_dledger && waited >= PATIENCE_MILLIS
+        let waited = self.waiting_since.map_or(0, |since| turn.time.steady.since(since));
+        known_position.is_some_and(|known_position| at <= known_position) || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
     }
 
     /// A log is to begin late, at `at`.
-    pub(super) fn want_ends(
+    pub(super) fn require_ends(
         &mut self,
         turn: &Turn,
         now: Moment,
         at: PhysicalOffset,
-        known: Option<PhysicalOffset>,
+        known_position: Option<PhysicalOffset>,
         in_dledger: bool,
     ) {
-        self.is_wanted = known.is_none_or(|known| at > known);
-        if !self.is_wanted {
-            self.since = None;
-        } else if self.since.is_none() {
-            self.since = Some(now);
-        } else if self.has_ends_for(turn, at, known, in_dledger) {
+        self.is_needed = known_position.is_none_or(|known_position| at > known_position);
+        if !self.is_needed {
+            self.waiting_since = None;
+        } else if self.waiting_since.is_none() {
+            self.waiting_since = Some(now);
+        } else if self.has_ends_for(turn, at, known_position, in_dledger) {
             tracing::warn!(broker = %turn.identity, %at,
                 "the log begins although the master does not say where its queues end: should this broker become the master before it does, quiet queues count from 0");
         }
     }
 
     /// The log has begun without them in an earlier life, or its own early files have expired, which cannot be told apart.
-    pub(crate) fn miss_ends(&mut self) {
-        self.is_wanted = true;
+    pub(crate) fn mark_missing(&mut self) {
+        self.is_needed = true;
     }
 
     /// The log takes these epochs over. While it is empty, other ones than before may be those of another log, whose queues end elsewhere.
-    pub(super) fn review_ends(
+    pub(super) fn on_epochs_adopted(
         &mut self,
         turn: &Turn,
         current: &Epochs,
@@ -169,47 +169,47 @@ impl Ends {
         effects: &mut dyn Effects<ReplicationEffect>,
     ) {
         if turn.view.log_range().1.0 == 0 && current != epochs {
-            self.is_outdated = self.is_asking;
+            self.is_outdated = self.is_query_in_flight;
             effects.push(ReplicationEffect::ForgetEnds);
         }
     }
 
     /// Asks whom the log comes from.
-    pub(crate) fn ask_for_ends(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
-        if self.ends_deadline().is_some_and(|at| at <= turn.time.steady) {
-            self.is_asking = true;
-            effects.push(ReplicationEffect::QueryEnds(self.asking.question()));
+    pub(crate) fn query_if_due(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
+        if self.next_deadline().is_some_and(|at| at <= turn.time.steady) {
+            self.is_query_in_flight = true;
+            effects.push(ReplicationEffect::QueryEnds(self.stage.request()));
         }
     }
 
     /// When there is something to ask.
-    pub(crate) fn ends_deadline(&self) -> Option<Moment> {
-        (self.is_wanted && !self.is_asking).then_some(self.next_at)
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
+        (self.is_needed && !self.is_query_in_flight).then_some(self.next_query_at)
     }
 
     /// It has answered, or not.
-    pub(crate) fn ends_answered(
+    pub(crate) fn on_response(
         &mut self,
         turn: &Turn,
-        answer: Result<Command, String>,
+        response: Result<Command, String>,
         effects: &mut dyn Effects<ReplicationEffect>,
     ) {
-        self.is_asking = false;
+        self.is_query_in_flight = false;
         let is_outdated = std::mem::take(&mut self.is_outdated);
-        let answer = if is_outdated { Err("another log is copied now".to_owned()) } else { answer };
-        match answer.and_then(|answer| self.asking.take(&answer)) {
+        let response = if is_outdated { Err("another log is copied now".to_owned()) } else { response };
+        match response.and_then(|response| self.stage.on_response(&response)) {
             Ok(None) => {}
-            Ok(Some(told)) => {
-                tracing::info!(broker = %turn.identity, topics = told.ends.len(), position = told.position,
+            Ok(Some(ends)) => {
+                tracing::info!(broker = %turn.identity, topics = ends.ends.len(), position = ends.position,
                     "knows where the queues end whose log it does not get");
-                self.is_wanted = false;
-                self.next_at = turn.time.steady.plus(RETRY_MILLIS);
-                effects.push(ReplicationEffect::LearnEnds(told));
+                self.is_needed = false;
+                self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
+                effects.push(ReplicationEffect::LearnEnds(ends));
             }
             Err(reason) => {
                 tracing::debug!(broker = %turn.identity, reason, "does not know where the queues end");
-                self.asking = Asking::All;
-                self.next_at = turn.time.steady.plus(RETRY_MILLIS);
+                self.stage = FetchStage::All;
+                self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
@@ -224,22 +224,22 @@ mod tests {
     use crate::broker::engine::event::Event;
     use crate::broker::testing::{Bench, command};
 
-    const AT: PhysicalOffset = PhysicalOffset(500);
+    const LOG_START: PhysicalOffset = PhysicalOffset(500);
 
     /// What it asks for now.
-    fn asked(bench: &mut Bench) -> Option<Command> {
+    fn take_request(bench: &mut Bench) -> Option<Command> {
         bench.pass(0);
-        let place = bench.outside.iter().position(|action| matches!(action, Action::AskSource { .. }))?;
-        let Action::AskSource { command, .. } = bench.outside.remove(place) else { return None };
+        let index = bench.outside.iter().position(|action| matches!(action, Action::CallUpstream { .. }))?;
+        let Action::CallUpstream { command, .. } = bench.outside.remove(index) else { return None };
         Some(command)
     }
 
     /// Its question is answered; what the store is to know then.
-    fn answer(bench: &mut Bench, answer: Result<Command, &str>) -> Option<QueueEnds> {
-        let (answer, mut actions) = (answer.map_err(str::to_owned), Vec::new());
-        bench.machine.core.handle(bench.now, Event::Called { then: AfterCall::QueueEnds, answer }, &mut actions);
+    fn response(bench: &mut Bench, response: Result<Command, &str>) -> Option<QueueEnds> {
+        let (response, mut actions) = (response.map_err(str::to_owned), Vec::new());
+        bench.machine.core.handle(bench.now, Event::CallCompleted { then: AfterCall::QueueEnds, response }, &mut actions);
         actions.into_iter().find_map(|action| match action {
-            Action::LearnEnds { told } => Some(told),
+            Action::AdoptQueueEnds { ends } => Some(ends),
             _ => None,
         })
     }
@@ -249,35 +249,35 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_asks_before_its_log_begins_late_and_waits_for_nobody_for_ever() {
+    fn a_slave_fetches_queue_ends_before_a_nonzero_start_and_stops_waiting_after_a_timeout() {
         let mut bench = slave();
-        assert_eq!(asked(&mut bench), None, "as long as no log begins late");
+        assert_eq!(take_request(&mut bench), None, "as long as no log begins late");
         let now = bench.now.steady;
-        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, None, false);
-        assert_eq!(asked(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
-        assert_eq!(asked(&mut bench), None, "one question at a time");
-        answer(&mut bench, Err("refused"));
-        assert_eq!(asked(&mut bench), None);
+        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, None, false);
+        assert_eq!(take_request(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
+        assert_eq!(take_request(&mut bench), None, "one question at a time");
+        response(&mut bench, Err("refused"));
+        assert_eq!(take_request(&mut bench), None);
         bench.pass(RETRY_MILLIS);
         assert!(
-            asked(&mut bench).is_some()
-                && !bench.machine.core.leadership.ends.has_ends_for(&bench.machine.core.turn, AT, None, false)
+            take_request(&mut bench).is_some()
+                && !bench.machine.core.ha.queue_ends.has_ends_for(&bench.machine.core.turn, LOG_START, None, false)
         );
-        bench.pass(PATIENCE_MILLIS);
-        assert!(bench.machine.core.leadership.ends.has_ends_for(&bench.machine.core.turn, AT, None, false));
+        bench.pass(WAIT_TIMEOUT_MILLIS);
+        assert!(bench.machine.core.ha.queue_ends.has_ends_for(&bench.machine.core.turn, LOG_START, None, false));
 
         // Its next life has the log, and asks on.
-        let mut later = slave();
-        later.machine.core.leadership.ends.miss_ends();
-        assert_eq!(asked(&mut later).map(|command| command.code), Some(own::QUEUE_ENDS));
+        let mut restarted = slave();
+        restarted.machine.core.ha.queue_ends.mark_missing();
+        assert_eq!(take_request(&mut restarted).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Asked when the master had less than what has gone since.
         let known = |known: i64| Some(PhysicalOffset(known));
-        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, known(500), false);
+        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, known(500), false);
         assert_eq!(
-            [499, 500].map(|end| bench.machine.core.leadership.ends.has_ends_for(
+            [499, 500].map(|end| bench.machine.core.ha.queue_ends.has_ends_for(
                 &bench.machine.core.turn,
-                AT,
+                LOG_START,
                 known(end),
                 false
             )),
@@ -286,24 +286,24 @@ mod tests {
     }
 
     #[test]
-    fn a_java_master_is_asked_for_each_queue() {
+    fn a_java_master_is_queried_for_each_queue() {
         let mut bench = slave();
         let now = bench.now.steady;
-        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, None, false);
-        asked(&mut bench);
-        answer(&mut bench, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
-        let say = |bench: &mut Bench, code: i32, fields: &[(&str, &str)], body: &str| {
-            assert_eq!(asked(bench).map(|command| command.code), Some(code));
-            answer(bench, Ok(command(response::SUCCESS, fields, body.to_owned())))
+        bench.machine.core.ha.queue_ends.require_ends(&bench.machine.core.turn, now, LOG_START, None, false);
+        take_request(&mut bench);
+        response(&mut bench, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
+        let exchange = |bench: &mut Bench, code: i32, fields: &[(&str, &str)], body: &str| {
+            assert_eq!(take_request(bench).map(|command| command.code), Some(code));
+            response(bench, Ok(command(response::SUCCESS, fields, body.to_owned())))
         };
         let info = r#"{"table":{"commitLogMaxOffset":"900","dispatchBehindBytes":"100"}}"#;
-        say(&mut bench, request::GET_BROKER_RUNTIME_INFO, &[], info);
+        exchange(&mut bench, request::GET_BROKER_RUNTIME_INFO, &[], info);
         let topics = r#"{"topicConfigTable":{"T":{"readQueueNums":2,"writeQueueNums":1},"U":{"readQueueNums":0,"writeQueueNums":1}}}"#;
-        say(&mut bench, request::GET_ALL_TOPIC_CONFIG, &[], topics);
+        exchange(&mut bench, request::GET_ALL_TOPIC_CONFIG, &[], topics);
         // Of U, then the second and the first one of T.
-        let learned = ["0", "40", "7"].map(|end| say(&mut bench, request::GET_MAX_OFFSET, &[("offset", end)], ""));
+        let learned = ["0", "40", "7"].map(|end| exchange(&mut bench, request::GET_MAX_OFFSET, &[("offset", end)], ""));
         let ends = BTreeMap::from([("T".to_owned(), BTreeMap::from([(0, 7), (1, 40)]))]);
         assert_eq!(learned, [None, None, Some(QueueEnds { ends, position: 800 })]);
-        assert_eq!(asked(&mut bench), None);
+        assert_eq!(take_request(&mut bench), None);
     }
 }

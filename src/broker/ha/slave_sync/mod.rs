@@ -40,4 +40,4 @@ mod tests;
 mod watch;
 
 pub use plan::Fetched;
-pub(crate) use task::Follower;
+pub(crate) use task::SlaveSyncTask;

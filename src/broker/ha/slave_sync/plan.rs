@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use super::watch::Watch;
+use super::watch::TableWatch;
 use crate::broker::metadata::groups::GROUPS_MAX;
 use crate::broker::metadata::topics::TOPICS_MAX;
 use crate::broker::offsets::ConsumerOffsets;
@@ -23,13 +23,13 @@ use crate::protocol::json;
 /// A table is asked for again after this long.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Bytes of an answer that make the pause a second longer.
-const BYTES_PER_SECOND: usize = 64 << 10;
+const BYTES_PER_PAUSE_SECOND: usize = 64 << 10;
 /// The longest pause; Java's period.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// After a failure, the longest pause.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Entries of a page (Java: `splitMetadataSize`).
-const PAGE: i32 = 2_000;
+const PAGE_SIZE: i32 = 2_000;
 /// A table that changes between its pages this often is left for the next time.
 const RESTARTS_MAX: u32 = 8;
 
@@ -69,7 +69,7 @@ pub enum Fetched {
 #[derive(Debug)]
 pub(super) enum Outcome {
     /// More is to be asked for, now or later.
-    Goes,
+    Continue,
     /// The table is here and differs, or may differ, from the last one.
     Fetched(Fetched),
     /// It did not work.
@@ -77,22 +77,22 @@ pub(super) enum Outcome {
         /// Why.
         reason: String,
         /// Whether it worked before.
-        first: bool,
+        is_first_failure: bool,
     },
 }
 
 /// Asks for one table at a time.
 #[derive(Debug)]
-pub(super) struct Plan {
-    progress: BTreeMap<Table, Progress>,
-    watch: Watch,
+pub(super) struct SyncPlan {
+    progress: BTreeMap<Table, TableProgress>,
+    watch: TableWatch,
 }
 
 #[derive(Debug, Default)]
-struct Progress {
+struct TableProgress {
     due: Duration,
     /// When it was last here, and how long the answer was.
-    asked: Duration,
+    fetched_at: Duration,
     bytes: usize,
     failures: u32,
     /// The version that was fetched last, for tables that are asked for by pages.
@@ -122,35 +122,35 @@ impl Pages {
     }
 }
 
-impl Plan {
+impl SyncPlan {
     /// A master was found, or is another one: everything is asked for from the start.
-    pub(super) fn new(own: BrokerId, now: Duration) -> Plan {
-        let progress = |table| (table, Progress { due: now, ..Progress::default() });
-        Plan { progress: Table::ALL.map(progress).into(), watch: Watch::new(own, now) }
+    pub(super) fn new(own_id: BrokerId, now: Duration) -> SyncPlan {
+        let progress = |table| (table, TableProgress { due: now, ..TableProgress::default() });
+        SyncPlan { progress: Table::ALL.map(progress).into(), watch: TableWatch::new(own_id, now) }
     }
 
     /// The question which tables have changed, when it is due.
     pub(super) fn watch(&self, now: Duration) -> Option<Command> {
-        self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.question())
+        self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
     /// Its answer, or none.
-    pub(super) fn watched(&mut self, now: Duration, answer: Option<Command>) {
-        let worked = self.watch.works();
-        if answer.as_ref().is_some_and(|answer| WatchTablesResponse::decode(&answer.ext).is_ok_and(|told| told.is_last))
+    pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
+        let was_active = self.watch.is_active();
+        if response.as_ref().is_some_and(|response| WatchTablesResponse::decode(&response.ext).is_ok_and(|header| header.is_last))
         {
             self.progress.values_mut().for_each(|progress| progress.due = now);
         }
-        for table in self.watch.answered(now, answer) {
+        for table in self.watch.on_response(now, response) {
             let Some(progress) = self.progress.get_mut(&table) else { continue };
             let due = match table {
                 Table::Topics | Table::Groups => now,
                 // They change all the time: the longer the answer, the later.
-                Table::ConsumerOffsets | Table::DelayOffsets => now.max(progress.asked + pause(progress.bytes) / 10),
+                Table::ConsumerOffsets | Table::DelayOffsets => now.max(progress.fetched_at + poll_interval(progress.bytes) / 10),
             };
             progress.due = progress.due.min(due);
         }
-        if worked && !self.watch.works() {
+        if was_active && !self.watch.is_active() {
             for progress in self.progress.values_mut() {
                 progress.due = progress.due.min(now + PERIOD);
             }
@@ -158,7 +158,7 @@ impl Plan {
     }
 
     /// The slave has acted for its master, and dropped the offsets that came meanwhile.
-    pub(super) fn has_acted(&mut self, now: Duration) {
+    pub(super) fn on_stopped_acting(&mut self, now: Duration) {
         for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
             if let Some(progress) = self.progress.get_mut(&table) {
                 progress.due = now;
@@ -166,10 +166,10 @@ impl Plan {
         }
     }
 
-    /// What to ask for now; the answer is given to [`Plan::answered`] before the next question.
-    pub(super) fn next(&self, now: Duration) -> Option<(Table, Command)> {
+    /// What to ask for now; the answer is given to [`SyncPlan::on_response`] before the next question.
+    pub(super) fn next_request(&self, now: Duration) -> Option<(Table, Command)> {
         let due = self.progress.iter().find(|(_, progress)| progress.due <= now);
-        due.map(|(table, progress)| (*table, question(*table, &progress.pages)))
+        due.map(|(table, progress)| (*table, build_request(*table, &progress.pages)))
     }
 
     /// When there is something to ask for.
@@ -184,74 +184,74 @@ impl Plan {
     }
 
     /// The answer of the master, or why there is none.
-    pub(super) fn answered(&mut self, now: Duration, table: Table, answer: Result<Command, String>) -> Outcome {
-        let Some(progress) = self.progress.get_mut(&table) else { return Outcome::Goes };
-        let taken = answer.and_then(|answer| match answer.code {
-            response::SUCCESS => progress.take(table, &answer),
-            code => Err(format!("code {code}: {}", answer.remark.as_deref().unwrap_or("no remark"))),
+    pub(super) fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
+        let Some(progress) = self.progress.get_mut(&table) else { return Outcome::Continue };
+        let result = response.and_then(|response| match response.code {
+            response::SUCCESS => progress.add_page(table, &response),
+            code => Err(format!("code {code}: {}", response.remark.as_deref().unwrap_or("no remark"))),
         });
-        match taken {
-            Ok(Taken::More) => Outcome::Goes,
-            Ok(Taken::Whole(fetched)) => {
+        match result {
+            Ok(PageResult::More) => Outcome::Continue,
+            Ok(PageResult::Complete(fetched)) => {
                 let pages = std::mem::take(&mut progress.pages);
                 progress.failures = 0;
-                (progress.asked, progress.bytes) = (now, pages.bytes);
-                progress.due = now + if self.watch.works() { PERIOD_MAX } else { pause(pages.bytes) };
+                (progress.fetched_at, progress.bytes) = (now, pages.bytes);
+                progress.due = now + if self.watch.is_active() { PERIOD_MAX } else { poll_interval(pages.bytes) };
                 self.watch.fetched(table);
-                fetched.map_or(Outcome::Goes, Outcome::Fetched)
+                fetched.map_or(Outcome::Continue, Outcome::Fetched)
             }
             Err(reason) => {
-                let pause = PERIOD.saturating_mul(1 << progress.failures.min(8)).min(RETRY_MAX);
-                let first = progress.failures == 0;
-                *progress = Progress { due: now + pause, failures: progress.failures + 1, ..Progress::default() };
-                Outcome::Failed { reason, first }
+                let backoff = PERIOD.saturating_mul(1 << progress.failures.min(8)).min(RETRY_MAX);
+                let is_first_failure = progress.failures == 0;
+                *progress = TableProgress { due: now + backoff, failures: progress.failures + 1, ..TableProgress::default() };
+                Outcome::Failed { reason, is_first_failure }
             }
         }
     }
 }
 
-enum Taken {
+enum PageResult {
     /// There are more pages.
     More,
     /// That was all; nothing when it is what was fetched before.
-    Whole(Option<Fetched>),
+    Complete(Option<Fetched>),
 }
 
-impl Progress {
-    fn take(&mut self, table: Table, answer: &Command) -> Result<Taken, String> {
-        let body = answer.body.to_bytes();
+impl TableProgress {
+    fn add_page(&mut self, table: Table, response: &Command) -> Result<PageResult, String> {
+        let body = response.body.to_bytes();
         self.pages.bytes += body.len();
         match table {
             Table::Topics => {
                 let page: TopicConfigAndMapping = parse(&body)?;
-                let total = AllTopicConfigResponse::decode(&answer.ext).map_err(|error| error.to_string())?;
+                let total = AllTopicConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
-                self.begin(table, version)?;
+                self.restart_if_changed(table, version)?;
                 self.pages.topics.data_version = version;
                 self.pages.topics.topic_config_table.extend(page.topic_config_table);
-                self.complete(table, total.total_topic_num, TOPICS_MAX)
+                self.check_complete(table, total.total_topic_num, TOPICS_MAX)
             }
             Table::Groups => {
                 let page: SubscriptionGroupTable = parse(&body)?;
-                let total = AllGroupConfigResponse::decode(&answer.ext).map_err(|error| error.to_string())?;
+                let total = AllGroupConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
-                self.begin(table, version)?;
+                self.restart_if_changed(table, version)?;
                 let groups = &mut self.pages.groups;
                 groups.data_version = version;
                 groups.subscription_group_table.extend(page.subscription_group_table);
                 groups.forbidden_table.extend(page.forbidden_table);
-                self.complete(table, total.total_group_num, GROUPS_MAX)
+                self.check_complete(table, total.total_group_num, GROUPS_MAX)
             }
             Table::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
-                Ok(Taken::Whole(Some(Fetched::ConsumerOffsets(Box::new(offsets)))))
+                Ok(PageResult::Complete(Some(Fetched::ConsumerOffsets(Box::new(offsets)))))
             }
-            Table::DelayOffsets => Ok(Taken::Whole(Some(Fetched::DelayOffsets(body.to_vec())))),
+            Table::DelayOffsets => Ok(PageResult::Complete(Some(Fetched::DelayOffsets(body.to_vec())))),
         }
     }
 
     /// A page of another version than those before it begins the table anew: the master starts with the first entry then.
-    fn begin(&mut self, table: Table, version: DataVersion) -> Result<(), String> {
+    fn restart_if_changed(&mut self, table: Table, version: DataVersion) -> Result<(), String> {
         if self.pages.len(table) == 0 || self.pages.version(table) == version {
             return Ok(());
         }
@@ -264,23 +264,23 @@ impl Progress {
     }
 
     /// Whether a page was the last one: masters before 5.3 do not say how many entries there are and send all at once.
-    fn complete(&mut self, table: Table, total: Option<i32>, limit: usize) -> Result<Taken, String> {
-        let (have, version) = (self.pages.len(table), self.pages.version(table));
-        let total = total.map_or(have, |total| usize::try_from(total).unwrap_or(0));
-        if have == 0 {
+    fn check_complete(&mut self, table: Table, total: Option<i32>, limit: usize) -> Result<PageResult, String> {
+        let (received, version) = (self.pages.len(table), self.pages.version(table));
+        let total = total.map_or(received, |total| usize::try_from(total).unwrap_or(0));
+        if received == 0 {
             return Err("the answer is empty".to_owned());
         }
         if total > limit {
             return Err(format!("the table has {total} entries, more than {limit} are not taken"));
         }
         if self.version == Some(version) {
-            return Ok(Taken::Whole(None));
+            return Ok(PageResult::Complete(None));
         }
-        if have < total {
-            return Ok(Taken::More);
+        if received < total {
+            return Ok(PageResult::More);
         }
         self.version = Some(version);
-        Ok(Taken::Whole(Some(match table {
+        Ok(PageResult::Complete(Some(match table {
             Table::Topics => Fetched::Topics(std::mem::take(&mut self.pages.topics)),
             _ => Fetched::Groups(std::mem::take(&mut self.pages.groups)),
         })))
@@ -288,7 +288,7 @@ impl Progress {
 }
 
 /// Java's client sends the version of the first page with each further one; the first one asks for one entry only.
-fn question(table: Table, pages: &Pages) -> Command {
+fn build_request(table: Table, pages: &Pages) -> Command {
     let code = match table {
         Table::Topics => request::GET_ALL_TOPIC_CONFIG,
         Table::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
@@ -296,10 +296,10 @@ fn question(table: Table, pages: &Pages) -> Command {
         Table::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
     };
     let mut command = Command { code, ..Command::default() };
-    let have = pages.len(table);
-    let first = i32::try_from(have).unwrap_or(i32::MAX);
-    let size = if have == 0 { 1 } else { PAGE };
-    let version = if have > 0 { json::to_java(&pages.version(table)) } else { Vec::new() };
+    let received = pages.len(table);
+    let first = i32::try_from(received).unwrap_or(i32::MAX);
+    let size = if received == 0 { 1 } else { PAGE_SIZE };
+    let version = if received > 0 { json::to_java(&pages.version(table)) } else { Vec::new() };
     let version = String::from_utf8_lossy(&version);
     let (seq, size, version) = (Some(first), Some(size), Some(&*version));
     match table {
@@ -316,7 +316,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     json::from_java(body).map_err(|error| error.to_string())
 }
 
-fn pause(bytes: usize) -> Duration {
-    let more = u32::try_from(bytes / BYTES_PER_SECOND).unwrap_or(u32::MAX);
-    PERIOD.saturating_add(PERIOD.saturating_mul(more)).min(PERIOD_MAX)
+fn poll_interval(bytes: usize) -> Duration {
+    let extra_periods = u32::try_from(bytes / BYTES_PER_PAUSE_SECOND).unwrap_or(u32::MAX);
+    PERIOD.saturating_add(PERIOD.saturating_mul(extra_periods)).min(PERIOD_MAX)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Fetched, Outcome, Plan, Table};
+use super::plan::{Fetched, Outcome, SyncPlan, Table};
 use crate::broker::engine::event::Event;
 use crate::broker::testing::{Bench, shown};
 use crate::protocol::body::topic::{TopicConfig, TopicConfigList};
@@ -19,40 +19,40 @@ impl Master {
         Master(Bench::new())
     }
 
-    fn answer(&mut self, question: Command) -> Command {
-        let id = self.0.send(question);
+    fn respond(&mut self, request: Command) -> Command {
+        let id = self.0.send(request);
         self.0.answer(id).expect("answered at once")
     }
 
-    fn ask(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
+    fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
         self.0.ask(code, fields, body)
     }
 
-    fn create(&mut self, topics: std::ops::Range<usize>) {
+    fn create_topics(&mut self, topics: std::ops::Range<usize>) {
         let topic = |number| TopicConfig { topic_name: format!("T{number:04}"), ..TopicConfig::default() };
         let list = TopicConfigList { topic_config_list: topics.map(topic).collect() };
         let body = String::from_utf8(json::to_java(&list)).expect("JSON is UTF-8");
-        assert_eq!(self.ask(request::UPDATE_AND_CREATE_TOPIC_LIST, &[], &body).code, 0);
+        assert_eq!(self.request(request::UPDATE_AND_CREATE_TOPIC_LIST, &[], &body).code, 0);
     }
 }
 
 /// Asks for everything that is due; what came of it, one word each: the table fetched or `!` and the reason of a failure.
-fn round(plan: &mut Plan, now: u64, mut master: impl FnMut(Command) -> Result<Command, String>) -> Vec<Fetched> {
+fn fetch_due(plan: &mut SyncPlan, now: u64, mut master: impl FnMut(Command) -> Result<Command, String>) -> Vec<Fetched> {
     let now = Duration::from_secs(now);
     let mut fetched = Vec::new();
-    let mut questions = 0;
-    while let Some((table, question)) = plan.next(now) {
-        questions += 1;
-        assert!(questions < 100, "the plan asks for ever");
-        match plan.answered(now, table, master(question)) {
+    let mut requests = 0;
+    while let Some((table, request)) = plan.next_request(now) {
+        requests += 1;
+        assert!(requests < 100, "the plan asks for ever");
+        match plan.on_response(now, table, master(request)) {
             Outcome::Fetched(table) => fetched.push(table),
-            Outcome::Goes | Outcome::Failed { .. } => {}
+            Outcome::Continue | Outcome::Failed { .. } => {}
         }
     }
     fetched
 }
 
-fn tables(fetched: &[Fetched]) -> Vec<(Table, usize)> {
+fn table_sizes(fetched: &[Fetched]) -> Vec<(Table, usize)> {
     let table = |fetched: &Fetched| match fetched {
         Fetched::Topics(topics) => (Table::Topics, topics.topic_config_table.len()),
         Fetched::Groups(groups) => (Table::Groups, groups.subscription_group_table.len()),
@@ -67,13 +67,13 @@ const SYSTEM_TOPICS: usize = 13;
 const SYSTEM_GROUPS: usize = 6;
 
 #[test]
-fn everything_at_once_then_every_second_what_has_changed() {
+fn all_tables_are_fetched_at_first_then_changes_every_second() {
     let mut master = Master::new();
-    let mut plan = Plan::new(BrokerId(1), Duration::from_secs(10));
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::from_secs(10));
     let mut check = |now: u64, topics: std::ops::Range<usize>, expected: &[(Table, usize)]| {
-        master.create(topics);
-        let fetched = round(&mut plan, now, |question| Ok(master.answer(question)));
-        assert_eq!(tables(&fetched), expected);
+        master.create_topics(topics);
+        let fetched = fetch_due(&mut plan, now, |request| Ok(master.respond(request)));
+        assert_eq!(table_sizes(&fetched), expected);
     };
     let offsets = [(Table::ConsumerOffsets, 0), (Table::DelayOffsets, 0)];
     let groups = (Table::Groups, SYSTEM_GROUPS);
@@ -88,60 +88,60 @@ fn everything_at_once_then_every_second_what_has_changed() {
 #[test]
 fn a_table_that_changes_between_its_pages_is_read_again() {
     let mut master = Master::new();
-    master.create(0..2_500);
-    let mut plan = Plan::new(BrokerId(1), Duration::ZERO);
-    let mut asked = 0;
-    let fetched = round(&mut plan, 0, |question| {
-        if question.code == request::GET_ALL_TOPIC_CONFIG {
-            asked += 1;
-            if asked == 2 || asked == 3 {
-                master.create(2_500..2_500 + asked);
+    master.create_topics(0..2_500);
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+    let mut requested = 0;
+    let fetched = fetch_due(&mut plan, 0, |request| {
+        if request.code == request::GET_ALL_TOPIC_CONFIG {
+            requested += 1;
+            if requested == 2 || requested == 3 {
+                master.create_topics(2_500..2_500 + requested);
             }
         }
-        Ok(master.answer(question))
+        Ok(master.respond(request))
     });
-    assert_eq!(tables(&fetched)[0], (Table::Topics, SYSTEM_TOPICS + 2_503));
+    assert_eq!(table_sizes(&fetched)[0], (Table::Topics, SYSTEM_TOPICS + 2_503));
 }
 
 #[test]
-fn a_master_without_pages_and_one_that_fails() {
-    let answer = |body: &str| Ok(Command { body: body.to_owned().into_bytes().into(), ..Command::default() });
-    let old = |question: Command| match question.code {
-        request::GET_ALL_TOPIC_CONFIG => answer(
+fn unpaged_responses_are_accepted_and_failures_back_off() {
+    let response = |body: &str| Ok(Command { body: body.to_owned().into_bytes().into(), ..Command::default() });
+    let old_master = |request: Command| match request.code {
+        request::GET_ALL_TOPIC_CONFIG => response(
             r#"{"dataVersion":{"counter":1,"timestamp":5},"topicConfigTable":{"A":{"topicName":"A"},"B":{"topicName":"B"}}}"#,
         ),
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
-            answer(r#"{"dataVersion":{"counter":1},"subscriptionGroupTable":{}}"#)
+            response(r#"{"dataVersion":{"counter":1},"subscriptionGroupTable":{}}"#)
         }
-        request::GET_ALL_CONSUMER_OFFSET => answer(r#"{"offsetTable":{"A@g":{0:3}}}"#),
+        request::GET_ALL_CONSUMER_OFFSET => response(r#"{"offsetTable":{"A@g":{0:3}}}"#),
         _ => Err("no answer".to_owned()),
     };
-    let mut plan = Plan::new(BrokerId(1), Duration::ZERO);
-    assert_eq!(tables(&round(&mut plan, 0, old)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+    assert_eq!(table_sizes(&fetch_due(&mut plan, 0, old_master)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
     // The tables that failed wait a second, then longer.
-    let mut asked = |now: u64| {
+    let mut requested = |now: u64| {
         let mut codes = Vec::new();
-        round(&mut plan, now, |question| {
-            codes.push(question.code);
-            old(question)
+        fetch_due(&mut plan, now, |request| {
+            codes.push(request.code);
+            old_master(request)
         });
         codes
     };
-    assert_eq!(asked(1), [21, 201, 43, 45]);
-    assert_eq!(asked(2), [21, 43]);
-    assert_eq!(asked(3), [21, 201, 43, 45]);
+    assert_eq!(requested(1), [21, 201, 43, 45]);
+    assert_eq!(requested(2), [21, 43]);
+    assert_eq!(requested(3), [21, 201, 43, 45]);
 }
 
 #[test]
-fn a_long_answer_is_asked_for_less_often() {
+fn a_large_table_is_polled_less_often() {
     let check = |bytes: usize, seconds: u64| {
         let body = format!(r#"{{"offsetTable":{{}},"x":"{}"}}"#, "x".repeat(bytes));
-        let mut plan = Plan::new(BrokerId(1), Duration::ZERO);
-        let answer = || Command { body: body.clone().into_bytes().into(), ..Command::default() };
-        plan.answered(Duration::ZERO, Table::ConsumerOffsets, Ok(answer()));
+        let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+        let response = || Command { body: body.clone().into_bytes().into(), ..Command::default() };
+        plan.on_response(Duration::ZERO, Table::ConsumerOffsets, Ok(response()));
         for table in [Table::Topics, Table::Groups, Table::DelayOffsets] {
             for _ in 0..9 {
-                plan.answered(Duration::from_hours(1), table, Err("later".to_owned()));
+                plan.on_response(Duration::from_hours(1), table, Err("later".to_owned()));
             }
         }
         assert_eq!(plan.next_table_due(), Duration::from_secs(seconds));
@@ -157,24 +157,24 @@ fn slave() -> Bench {
 }
 
 /// Copies everything of the master that has changed.
-fn copy(master: &mut Master, slave: &mut Bench) {
-    for fetched in round(&mut Plan::new(BrokerId(1), Duration::ZERO), 0, |question| Ok(master.answer(question))) {
-        slave.event(Event::Fetched(fetched));
+fn sync_tables(master: &mut Master, slave: &mut Bench) {
+    for fetched in fetch_due(&mut SyncPlan::new(BrokerId(1), Duration::ZERO), 0, |request| Ok(master.respond(request))) {
+        slave.event(Event::MetadataFetched(fetched));
     }
 }
 
 /// What a broker answers to the four questions.
-fn all(bench: &mut Bench) -> Vec<(i32, String, String)> {
+fn table_responses(bench: &mut Bench) -> Vec<(i32, String, String)> {
     [21, 201, 43].map(|code| shown(&bench.ask(code, &[], ""))).into()
 }
 
 #[test]
-fn a_slave_has_what_its_master_has_and_loses_what_it_loses() {
+fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     let (mut master, mut slave) = (Master::new(), slave());
-    master.create(0..3);
+    master.create_topics(0..3);
     let group = |master: &mut Master, name: &str| {
         let body = format!(r#"{{"groupName":"{name}","retryMaxTimes":3}}"#);
-        assert_eq!(master.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body).code, 0);
+        assert_eq!(master.request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body).code, 0);
     };
     let commit = |bench: &mut Bench, topic: &str, group: &str, offset: &str| {
         let fields = [("consumerGroup", group), ("topic", topic), ("queueId", "1"), ("commitOffset", offset)];
@@ -184,30 +184,30 @@ fn a_slave_has_what_its_master_has_and_loses_what_it_loses() {
     group(&mut master, "h");
     commit(&mut master.0, "T0000", "g", "5");
     commit(&mut master.0, "T0001", "h", "6");
-    copy(&mut master, &mut slave);
-    assert_eq!(all(&mut slave), all(&mut master.0));
+    sync_tables(&mut master, &mut slave);
+    assert_eq!(table_responses(&mut slave), table_responses(&mut master.0));
 
     // While the master is away a consumer commits here; the master does not know it, and it stays.
     commit(&mut slave, "T0002", "g", "7");
-    assert_eq!(master.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T0001")], "").code, 0);
-    assert_eq!(master.ask(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "h")], "").code, 0);
+    assert_eq!(master.request(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T0001")], "").code, 0);
+    assert_eq!(master.request(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "h")], "").code, 0);
     slave.outside.clear();
-    copy(&mut master, &mut slave);
-    assert_eq!(all(&mut slave)[..2], all(&mut master.0)[..2]);
+    sync_tables(&mut master, &mut slave);
+    assert_eq!(table_responses(&mut slave)[..2], table_responses(&mut master.0)[..2]);
     let offset =
         |slave: &Bench, topic: &str, group: &str| slave.machine.core.consumption.offsets.get(topic, group, QueueId(1));
     let got = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
     assert_eq!(got, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
 
     // A master that begins anew, with a table that is older, takes nothing away.
-    copy(&mut Master::new(), &mut slave);
-    assert!(slave.machine.core.catalogue.topics.get("T0002").is_some());
+    sync_tables(&mut Master::new(), &mut slave);
+    assert!(slave.machine.core.metadata.topics.get("T0002").is_some());
 }
 
 #[test]
-fn a_slave_keeps_its_tables_as_they_are() {
+fn a_slave_rejects_changes_to_its_tables() {
     let mut slave = slave();
-    let before = all(&mut slave);
+    let before = table_responses(&mut slave);
     let refused = |slave: &mut Bench, code: i32, fields: &[(&str, &str)]| shown(&slave.ask(code, fields, "")).0;
     assert_eq!(refused(&mut slave, request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]), 1);
     assert_eq!(refused(&mut slave, request::UPDATE_AND_CREATE_TOPIC, &[]), 1);
@@ -217,20 +217,20 @@ fn a_slave_keeps_its_tables_as_they_are() {
     assert_eq!(code, 14);
     assert!(remark.starts_with("service not available now"), "{remark}");
     slave.beat(1, "g", &["T"]);
-    assert_eq!(all(&mut slave), before);
+    assert_eq!(table_responses(&mut slave), before);
 }
 
 #[test]
-fn the_form_that_javas_slave_parses() {
+fn responses_have_the_format_that_a_java_slave_parses() {
     let mut master = Master::new();
-    master.create(0..1);
+    master.create_topics(0..1);
     let fields = [("consumerGroup", "g"), ("topic", "T0000"), ("queueId", "1"), ("commitOffset", "5")];
-    assert_eq!(master.ask(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
+    assert_eq!(master.request(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
     let mut check = |code: i32, fields: &[(&str, &str)], total: Option<&str>, expected: &[String]| {
-        let answer = master.ask(code, fields, "");
+        let response = master.request(code, fields, "");
         let total_field = if code == 21 { "totalTopicNum" } else { "totalGroupNum" };
-        assert_eq!((answer.code, answer.ext.get(total_field)), (0, total));
-        let (_, _, body) = shown(&answer);
+        assert_eq!((response.code, response.ext.get(total_field)), (0, total));
+        let (_, _, body) = shown(&response);
         for part in expected {
             assert!(body.contains(part), "{part} is not in {body}");
         }
@@ -253,43 +253,43 @@ fn the_form_that_javas_slave_parses() {
 #[test]
 fn a_slave_that_watches_fetches_what_has_changed() {
     let mut master = Master::new();
-    master.create(0..1);
-    let mut plan = Plan::new(BrokerId(1), Duration::ZERO);
+    master.create_topics(0..1);
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     let mut now = 0;
-    let mut watch = |plan: &mut Plan, master: &mut Master, change: &dyn Fn(&mut Master)| {
+    let mut watch = |plan: &mut SyncPlan, master: &mut Master, change: &dyn Fn(&mut Master)| {
         now += 1;
-        round(plan, now, |question| Ok(master.answer(question)));
+        fetch_due(plan, now, |request| Ok(master.respond(request)));
         let at = Duration::from_secs(now);
-        let question = plan.watch(at).expect("everything is here");
-        let id = master.0.send(question);
+        let request = plan.watch(at).expect("everything is here");
+        let id = master.0.send(request);
         change(master);
         master.0.pass(200);
-        plan.watched(at, master.0.answer(id));
-        let fetched = round(plan, now, |question| Ok(master.answer(question)));
-        let mut tables: Vec<Table> = tables(&fetched).into_iter().map(|(table, _)| table).collect();
-        tables.sort_unstable();
-        tables
+        plan.on_watch_response(at, master.0.answer(id));
+        let fetched = fetch_due(plan, now, |request| Ok(master.respond(request)));
+        let mut table_sizes: Vec<Table> = table_sizes(&fetched).into_iter().map(|(table, _)| table).collect();
+        table_sizes.sort_unstable();
+        table_sizes
     };
     // The first answer comes at once, because nothing is known of this master; the offsets follow a tenth of a second later.
     assert_eq!(watch(&mut plan, &mut master, &|_| {}), []);
-    assert_eq!(watch(&mut plan, &mut master, &|master| master.create(1..2)), [Table::Topics]);
+    assert_eq!(watch(&mut plan, &mut master, &|master| master.create_topics(1..2)), [Table::Topics]);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.commit("T0001", "g", 1)), [Table::ConsumerOffsets]);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.pass(10_000)), []);
     assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are asked for once a minute besides");
-    plan.has_acted(Duration::from_secs(5));
-    let again = round(&mut plan, 5, |question| Ok(master.answer(question)));
+    plan.on_stopped_acting(Duration::from_secs(5));
+    let again = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
     assert!(matches!(again[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{again:?}");
     // A master of Java's does not know the question: back to asking.
     let unknown = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
-    plan.watched(Duration::from_secs(5), Some(unknown));
+    plan.on_watch_response(Duration::from_secs(5), Some(unknown));
     assert_eq!(plan.next_table_due(), Duration::from_secs(6));
     assert!(plan.watch(Duration::from_secs(64)).is_none() && plan.watch(Duration::from_secs(65)).is_some());
 }
 
 #[test]
-fn who_creates_a_topic_on_a_sync_master_waits_until_its_slave_has_it() {
-    let lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2";
-    let mut master = Master(Bench::with(lines));
+fn topic_creation_on_a_sync_master_waits_for_its_slave() {
+    let config = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2";
+    let mut master = Master(Bench::with(config));
     let create = |name: &str| {
         crate::broker::testing::command(
             request::UPDATE_AND_CREATE_TOPIC,
@@ -300,28 +300,28 @@ fn who_creates_a_topic_on_a_sync_master_waits_until_its_slave_has_it() {
     let alone = master.0.send(create("A"));
     assert_eq!(master.0.answer(alone).map(|answer| answer.code), Some(0), "no slave is there");
 
-    let mut plan = Plan::new(BrokerId(1), Duration::ZERO);
-    round(&mut plan, 0, |question| Ok(master.answer(question)));
-    let watch = |master: &mut Master, plan: &Plan, second: u64| {
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+    fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
+    let watch = |master: &mut Master, plan: &SyncPlan, second: u64| {
         master.0.send(plan.watch(Duration::from_secs(second)).expect("everything is here"))
     };
-    let told = |master: &mut Master, plan: &mut Plan, second: u64, id| {
-        plan.watched(Duration::from_secs(second), master.0.answer(id));
-        round(plan, second, |question| Ok(master.answer(question)));
+    let finish_watch = |master: &mut Master, plan: &mut SyncPlan, second: u64, id| {
+        plan.on_watch_response(Duration::from_secs(second), master.0.answer(id));
+        fetch_due(plan, second, |request| Ok(master.respond(request)));
     };
     let first = watch(&mut master, &plan, 1);
-    told(&mut master, &mut plan, 1, first);
+    finish_watch(&mut master, &mut plan, 1, first);
     let second = watch(&mut master, &plan, 2);
-    let waits = master.0.send(create("B"));
-    assert_eq!(master.0.answer(waits), None, "the slave has not copied it");
-    told(&mut master, &mut plan, 2, second);
-    assert_eq!(master.0.answer(waits), None, "nor said that it has");
+    let pending = master.0.send(create("B"));
+    assert_eq!(master.0.answer(pending), None, "the slave has not copied it");
+    finish_watch(&mut master, &mut plan, 2, second);
+    assert_eq!(master.0.answer(pending), None, "nor said that it has");
     watch(&mut master, &plan, 3);
-    assert_eq!(master.0.answer(waits).map(|answer| answer.code), Some(0));
+    assert_eq!(master.0.answer(pending).map(|answer| answer.code), Some(0));
 
     let late = master.0.send(create("C"));
     master.0.pass(3_000);
     let late = shown(&master.0.answer(late).expect("after slaveTimeout"));
     assert_eq!(late.0, 0, "it is there, whatever the slave says: {late:?}");
-    assert!(master.0.machine.core.catalogue.topics.get("C").is_some());
+    assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }

@@ -9,15 +9,15 @@ use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 use crate::protocol::ids::{BrokerId, Millis};
 
 /// How long a master may hold a question.
-pub(super) const WAIT: Duration = Duration::from_secs(10);
+pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A master that does not know the question is asked again after this long: another one may have its address by then.
-const UNKNOWN_PAUSE: Duration = Duration::from_secs(60);
+const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The pause after a question that was not answered.
-const FAILED_PAUSE: Duration = Duration::from_secs(1);
+const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Numbers of one life of the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Numbers {
+struct TableRevisions {
     topics: i64,
     groups: i64,
     consumer_offsets: i64,
@@ -26,86 +26,86 @@ struct Numbers {
 
 /// What the master has said last, and what of it is here.
 #[derive(Debug)]
-pub(super) struct Watch {
-    own: BrokerId,
-    life: Millis,
-    told: Numbers,
+pub(super) struct TableWatch {
+    own_id: BrokerId,
+    incarnation: Millis,
+    reported: TableRevisions,
     /// Topics and groups as they were fetched: what the master counts as confirmed.
-    fetched: Numbers,
+    fetched: TableRevisions,
     /// The last question was answered.
-    works: bool,
+    is_active: bool,
     due: Duration,
 }
 
-impl Watch {
-    pub(super) fn new(own: BrokerId, now: Duration) -> Watch {
-        Watch { own, life: Millis(0), told: Numbers::default(), fetched: Numbers::default(), works: false, due: now }
+impl TableWatch {
+    pub(super) fn new(own_id: BrokerId, now: Duration) -> TableWatch {
+        TableWatch { own_id, incarnation: Millis(0), reported: TableRevisions::default(), fetched: TableRevisions::default(), is_active: false, due: now }
     }
 
     /// Whether changes are told, so that nothing has to be asked for again and again.
-    pub(super) fn works(&self) -> bool {
-        self.works
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
     }
 
     /// When the next question is due. Not before what was told of topics and groups is here: it would be answered at once.
     pub(super) fn due(&self) -> Option<Duration> {
-        let is_here = (self.told.topics, self.told.groups) == (self.fetched.topics, self.fetched.groups);
+        let is_here = (self.reported.topics, self.reported.groups) == (self.fetched.topics, self.fetched.groups);
         is_here.then_some(self.due)
     }
 
-    pub(super) fn question(&self) -> Command {
+    pub(super) fn request(&self) -> Command {
         let mut command = Command { code: own::WATCH_TABLES, ..Command::default() };
         WatchTablesRequest {
-            broker_id: self.own,
-            life: self.life,
+            broker_id: self.own_id,
+            life: self.incarnation,
             topics: self.fetched.topics,
             groups: self.fetched.groups,
-            consumer_offsets: self.told.consumer_offsets,
-            delay_offsets: self.told.delay_offsets,
-            wait_millis: i64::try_from(WAIT.as_millis()).unwrap_or(i64::MAX),
+            consumer_offsets: self.reported.consumer_offsets,
+            delay_offsets: self.reported.delay_offsets,
+            wait_millis: i64::try_from(LONG_POLL_TIMEOUT.as_millis()).unwrap_or(i64::MAX),
         }
         .encode(&mut command.ext);
         command
     }
 
     /// The answer, or none; the tables to fetch.
-    pub(super) fn answered(&mut self, now: Duration, answer: Option<Command>) -> Vec<Table> {
-        let told = answer.as_ref().filter(|answer| answer.code == response::SUCCESS);
-        let Some(told) = told.and_then(|answer| WatchTablesResponse::decode(&answer.ext).ok()) else {
-            self.works = false;
-            let is_unknown = answer.is_some_and(|answer| answer.code == response::REQUEST_CODE_NOT_SUPPORTED);
-            self.due = now + if is_unknown { UNKNOWN_PAUSE } else { FAILED_PAUSE };
+    pub(super) fn on_response(&mut self, now: Duration, response: Option<Command>) -> Vec<Table> {
+        let reported = response.as_ref().filter(|response| response.code == response::SUCCESS);
+        let Some(reported) = reported.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()) else {
+            self.is_active = false;
+            let is_unsupported = response.is_some_and(|response| response.code == response::REQUEST_CODE_NOT_SUPPORTED);
+            self.due = now + if is_unsupported { UNSUPPORTED_RETRY_DELAY } else { FAILURE_RETRY_DELAY };
             return Vec::new();
         };
-        let before = if told.life == self.life && self.works { Some(self.told) } else { None };
-        (self.works, self.life, self.due) = (true, told.life, now);
-        self.told = Numbers {
-            topics: told.topics,
-            groups: told.groups,
-            consumer_offsets: told.consumer_offsets,
-            delay_offsets: told.delay_offsets,
+        let before = if reported.life == self.incarnation && self.is_active { Some(self.reported) } else { None };
+        (self.is_active, self.incarnation, self.due) = (true, reported.life, now);
+        self.reported = TableRevisions {
+            topics: reported.topics,
+            groups: reported.groups,
+            consumer_offsets: reported.consumer_offsets,
+            delay_offsets: reported.delay_offsets,
         };
-        let numbers = |numbers: Numbers| {
+        let revisions = |revisions: TableRevisions| {
             [
-                (Table::Topics, numbers.topics),
-                (Table::Groups, numbers.groups),
-                (Table::ConsumerOffsets, numbers.consumer_offsets),
-                (Table::DelayOffsets, numbers.delay_offsets),
+                (Table::Topics, revisions.topics),
+                (Table::Groups, revisions.groups),
+                (Table::ConsumerOffsets, revisions.consumer_offsets),
+                (Table::DelayOffsets, revisions.delay_offsets),
             ]
         };
         let Some(before) = before else {
-            self.fetched = Numbers { topics: -1, groups: -1, ..Numbers::default() };
+            self.fetched = TableRevisions { topics: -1, groups: -1, ..TableRevisions::default() };
             return Table::ALL.into();
         };
-        let changed = numbers(self.told).into_iter().zip(numbers(before)).filter(|(new, old)| new != old);
+        let changed = revisions(self.reported).into_iter().zip(revisions(before)).filter(|(new, old)| new != old);
         changed.map(|((table, _), _)| table).collect()
     }
 
     /// A table is here as it was told, or as it was after that.
     pub(super) fn fetched(&mut self, table: Table) {
         match table {
-            Table::Topics => self.fetched.topics = self.told.topics,
-            Table::Groups => self.fetched.groups = self.told.groups,
+            Table::Topics => self.fetched.topics = self.reported.topics,
+            Table::Groups => self.fetched.groups = self.reported.groups,
             Table::ConsumerOffsets | Table::DelayOffsets => {}
         }
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::split;
+use super::lite_and_context;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite::ack::InheritedHandles;
 use crate::broker::lite::evictions::LITE_EVICTIONS;
-use crate::broker::lite::offset_reset::Reset;
+use crate::broker::lite::offset_reset::ResetScan;
 use crate::broker::lite::{attributes, journal};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan::OffsetSearch;
@@ -24,18 +24,18 @@ pub(in crate::broker) fn is_bound(catalogue: &Catalogue, group: &str, topic: &st
 /// INVOKE_BROKER_TO_RESET_OFFSET for such a group.
 pub(in crate::broker) fn reset_offsets(
     search: OffsetSearch,
-    names_queue: bool,
+    has_queue_id: bool,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    if names_queue {
+    if has_queue_id {
         let reason = format!(
             "group {} consumes lite topics, for which a queue of the parent topic means nothing; reset it by time",
             search.group
         );
         return Err(Error::InvalidParameter { reason });
     }
-    actions.push(Action::Scan(Arc::new(Reset(search))));
-    Ok(Outcome::Later)
+    actions.push(Action::Scan(Arc::new(ResetScan(search))));
+    Ok(Outcome::Deferred)
 }
 
 /// CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
@@ -44,20 +44,20 @@ pub(in crate::broker) fn clone_offsets(
     header: &CloneGroupOffsetRequest<'_>,
     actions: &mut Vec<Action>,
 ) {
-    let (lite, parts) = &mut split(core, actions);
+    let (lite, context) = &mut lite_and_context(core, actions);
     let parent = header.topic.filter(|topic| !topic.trim().is_empty());
-    lite.clone_offsets(parts, parent, header.src_group, &header.dest_group.into());
+    lite.clone_offsets(context, parent, header.src_group, &header.dest_group.into());
 }
 
 /// DELETE_SUBSCRIPTIONGROUP, before the group leaves the table. A group that is made again inherits nothing.
 pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mut Vec<Action>) {
-    let (lite, parts) = &mut split(core, actions);
-    lite.polls.release(parts, |consumer, _| *consumer.group == *group);
+    let (lite, context) = &mut lite_and_context(core, actions);
+    lite.polls.release(context, |consumer, _| *consumer.group == *group);
     lite.subscriptions.remove_group(group);
     lite.leases.revoke_all(|pair| *pair.group == *group);
-    lite.evictions.lift_group(group);
-    journal::write(parts, LITE_EVICTIONS, lite.evictions.take_unlogged());
-    if parts.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
+    lite.evictions.clear_group(group);
+    journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
+    if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
         lite.inherited = InheritedHandles::default();
     }
 }
@@ -66,9 +66,9 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
 /// separately from the log. A slave could miss the deletion of a topic that is made again at once, and a crash could
 /// bring its offsets back, so the journal says where its lite topics end.
 pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
-    let is_parent = core.catalogue.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent(config));
-    if is_parent && core.leadership.in_group().is_none() {
-        let (_, parts) = &mut split(core, actions);
-        journal::write(parts, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);
+    let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent(config));
+    if is_parent && core.ha.dledger_member().is_none() {
+        let (_, context) = &mut lite_and_context(core, actions);
+        journal::write(context, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_reset_moves_a_group_in_all_lite_topics() {
+fn offset_reset_applies_to_all_lite_topics() {
     for attributes in ["", WILDCARD] {
         let bench = &mut bench("", attributes);
         subscribe(bench, "one", "COMPLETE_ADD", "abc", "");
@@ -23,7 +23,7 @@ fn a_reset_moves_a_group_in_all_lite_topics() {
 }
 
 #[test]
-fn a_subscription_begins_at_its_time() {
+fn subscription_starts_at_requested_timestamp() {
     let bench = &mut bench("", "");
     send(bench, "ab");
     bench.pass(100);
@@ -48,18 +48,18 @@ fn cloned_offsets_include_lite_topics() {
 }
 
 #[test]
-fn a_deleted_group_leaves_nothing_to_the_next_one_of_its_name() {
+fn recreated_group_inherits_no_state() {
     let bench = &mut bench("", EXCLUSIVE);
     send(bench, "aa");
     for client in ["one", "two"] {
         subscribe(bench, client, "PARTIAL_ADD", "a", "");
     }
     pop(bench, "two", &[]);
-    settle(bench, "a0", &[]);
+    ack_or_change_time(bench, "a0", &[]);
     let waiting = poll(bench, "two", &[("pollTime", "20000")]);
     bench.ask(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], "");
-    assert_eq!(received(bench, waiting), NOTHING);
+    assert_eq!(received(bench, waiting), POLLING_TIMEOUT);
     create_group(bench, "g", EXCLUSIVE);
     subscribe(bench, "one", "COMPLETE_ADD", "a", "");
-    assert_eq!(["two", "one"].map(|client| pop(bench, client, &[])), [NOTHING, "a0 a1"]);
+    assert_eq!(["two", "one"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a0 a1"]);
 }

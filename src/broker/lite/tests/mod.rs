@@ -7,12 +7,12 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
-use super::handler::split;
+use super::handler::lite_and_context;
 use super::journal;
 use super::pop::EXAMINED_PER_TURN_MAX;
 use crate::broker::Fetched;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::table::Table as _;
@@ -24,15 +24,15 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, records};
-use crate::store::{LITE_DELETIONS, LiteDeletion, Patience};
+use crate::store::{LITE_DELETIONS, LiteDeletion, ReadMode};
 
 /// A broker, and the newest handle that its clients have of each message.
-struct Scene {
+struct LiteFixture {
     bench: Bench,
     handles: BTreeMap<String, String>,
 }
 
-impl Deref for Scene {
+impl Deref for LiteFixture {
     type Target = Bench;
 
     fn deref(&self) -> &Bench {
@@ -40,7 +40,7 @@ impl Deref for Scene {
     }
 }
 
-impl DerefMut for Scene {
+impl DerefMut for LiteFixture {
     fn deref_mut(&mut self) -> &mut Bench {
         &mut self.bench
     }
@@ -51,11 +51,11 @@ const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
 const WILDCARD: &str = r#","+lite.sub.wildcard":"true""#;
 
 /// Topic `t`, whose lite topics live for a minute, and its group `g` with further attributes.
-fn bench(lines: &str, attributes: &str) -> Scene {
-    let mut bench = Bench::with(lines);
+fn bench(config_lines: &str, attributes: &str) -> LiteFixture {
+    let mut bench = Bench::with(config_lines);
     create_parent(&mut bench);
     create_group(&mut bench, "g", attributes);
-    Scene { bench, handles: BTreeMap::new() }
+    LiteFixture { bench, handles: BTreeMap::new() }
 }
 
 fn create_group(bench: &mut Bench, name: &str, attributes: &str) {
@@ -77,22 +77,22 @@ fn send(bench: &mut Bench, names: &str) -> Vec<i32> {
         .collect()
 }
 
-fn subscribe(bench: &mut Bench, client: &str, action: &str, names: &str, more: &str) -> i32 {
+fn subscribe(bench: &mut Bench, client: &str, action: &str, names: &str, extra: &str) -> i32 {
     let names: Vec<String> = names.chars().map(String::from).collect();
-    let wish = format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
-    bench.ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{wish}{more}}}]}}"#)).code
+    let subscription = format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
+    bench.ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{subscription}{extra}}}]}}"#)).code
 }
 
-fn poll(bench: &mut Bench, client: &str, more: &[(&str, &str)]) -> RequestId {
+fn poll(bench: &mut Bench, client: &str, extra: &[(&str, &str)]) -> RequestId {
     let fields =
         [("clientId", client), ("consumerGroup", "g"), ("topic", "t"), ("maxMsgNum", "32"), ("invisibleTime", "5000")];
-    bench.send(command(request::POP_LITE_MESSAGE, &[&fields, more].concat(), ""))
+    bench.send(command(request::POP_LITE_MESSAGE, &[&fields, extra].concat(), ""))
 }
 
 /// Lite topic and number of each message, and a `+` for each time that it came before; or the code.
-fn shown(answer: &Command) -> String {
-    let Some(counts) = answer.ext.get("orderCountInfo") else { return answer.code.to_string() };
-    let body = answer.body.to_bytes();
+fn describe_response(response: &Command) -> String {
+    let Some(counts) = response.ext.get("orderCountInfo") else { return response.code.to_string() };
+    let body = response.body.to_bytes();
     let messages = records(&body, BodyCrc::Check).map(Result::unwrap).zip(counts.split(';')).map(|(record, count)| {
         let [name, number] =
             [key::LITE_TOPIC, key::INNER_MULTI_QUEUE_OFFSET].map(|name| record.property(name).unwrap());
@@ -102,27 +102,27 @@ fn shown(answer: &Command) -> String {
 }
 
 /// The answer to a poll, whose handles are kept.
-fn received(scene: &mut Scene, id: RequestId) -> String {
-    let answer = scene.answer(id).unwrap();
-    let (messages, time) = (shown(&answer), answer.ext.get("popTime").unwrap_or_default());
+fn received(fixture: &mut LiteFixture, id: RequestId) -> String {
+    let response = fixture.answer(id).unwrap();
+    let (messages, time) = (describe_response(&response), response.ext.get("popTime").unwrap_or_default());
     for message in messages.split(' ') {
-        scene.handles.insert(message.replace('+', ""), format!("0 {time} 5000 999 0 b 0 0"));
+        fixture.handles.insert(message.replace('+', ""), format!("0 {time} 5000 999 0 b 0 0"));
     }
     messages
 }
 
-fn pop(scene: &mut Scene, client: &str, more: &[(&str, &str)]) -> String {
-    let id = poll(scene, client, more);
-    received(scene, id)
+fn pop(fixture: &mut LiteFixture, client: &str, extra: &[(&str, &str)]) -> String {
+    let id = poll(fixture, client, extra);
+    received(fixture, id)
 }
 
 /// Acknowledges a message, or with further fields changes its time.
-fn settle(scene: &mut Scene, message: &str, more: &[(&str, &str)]) -> i32 {
-    let handle = scene.handles.get(message).cloned().unwrap_or_default();
-    settle_with(scene, message, &handle, more)
+fn ack_or_change_time(fixture: &mut LiteFixture, message: &str, extra: &[(&str, &str)]) -> i32 {
+    let handle = fixture.handles.get(message).cloned().unwrap_or_default();
+    ack_or_change_time_with_handle(fixture, message, &handle, extra)
 }
 
-fn settle_with(bench: &mut Bench, message: &str, handle: &str, more: &[(&str, &str)]) -> i32 {
+fn ack_or_change_time_with_handle(bench: &mut Bench, message: &str, handle: &str, extra: &[(&str, &str)]) -> i32 {
     let (name, offset) = message.split_at(1);
     let fields = [
         ("consumerGroup", "g"),
@@ -132,15 +132,15 @@ fn settle_with(bench: &mut Bench, message: &str, handle: &str, more: &[(&str, &s
         ("offset", offset),
         ("liteTopic", name),
     ];
-    let code = if more.is_empty() { request::ACK_MESSAGE } else { request::CHANGE_MESSAGE_INVISIBLETIME };
-    bench.ask(code, &[&fields, more].concat(), "").code
+    let code = if extra.is_empty() { request::ACK_MESSAGE } else { request::CHANGE_MESSAGE_INVISIBLETIME };
+    bench.ask(code, &[&fields, extra].concat(), "").code
 }
 
 /// One poll whose messages are all acknowledged.
-fn consume(scene: &mut Scene, client: &str) -> String {
-    let messages = pop(scene, client, &[]);
-    for message in messages.split(' ').filter(|_| messages != NOTHING) {
-        assert_eq!(settle(scene, &message.replace('+', ""), &[]), 0);
+fn consume(fixture: &mut LiteFixture, client: &str) -> String {
+    let messages = pop(fixture, client, &[]);
+    for message in messages.split(' ').filter(|_| messages != POLLING_TIMEOUT) {
+        assert_eq!(ack_or_change_time(fixture, &message.replace('+', ""), &[]), 0);
     }
     messages
 }
@@ -153,11 +153,11 @@ fn saved_offsets(bench: &Bench) -> Vec<u8> {
 fn restart(bench: &mut Bench, offsets: Vec<u8>) {
     bench.pass(10);
     let core = &bench.machine.core;
-    let loaded = Loaded {
-        topics: Some(core.catalogue.topics.to_json()),
-        groups: Some(core.catalogue.groups.to_json()),
+    let loaded = LoadedMetadata {
+        topics: Some(core.metadata.topics.to_json()),
+        groups: Some(core.metadata.groups.to_json()),
         consumer_offsets: Some(offsets),
-        ..Loaded::default()
+        ..LoadedMetadata::default()
     };
     bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
 }
@@ -168,17 +168,17 @@ fn restart_cleanly(bench: &mut Bench) {
 }
 
 /// The names of the lite topics in the store.
-fn stored(bench: &Bench) -> String {
+fn stored_lite_topics(bench: &Bench) -> String {
     bench.machine.store.view().lite_queues(None).concat().replace("%LMQ%$t$", "")
 }
 
-fn reset(bench: &mut Bench, time: i64, more: &[(&str, &str)]) -> i32 {
+fn reset(bench: &mut Bench, time: i64, extra: &[(&str, &str)]) -> i32 {
     let time = time.to_string();
     let fields = [("topic", "t"), ("group", "g"), ("timestamp", &time), ("isForce", "true")];
-    bench.ask(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, more].concat(), "").code
+    bench.ask(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, extra].concat(), "").code
 }
 
-const NOTHING: &str = "210";
+const POLLING_TIMEOUT: &str = "210";
 
 #[test]
 fn a_client_gets_its_own_lite_topics_in_order() {
@@ -188,63 +188,63 @@ fn a_client_gets_its_own_lite_topics_in_order() {
     assert_eq!(pop(bench, "one", &[]), "a0 a1 b0");
     let waiting = poll(bench, "one", &[("pollTime", "3000")]);
     send(bench, "ac");
-    assert_eq!((settle(bench, "a1", &[]), settle(bench, "a9", &[]), bench.answer(waiting)), (0, 208, None));
-    settle(bench, "a0", &[]);
+    assert_eq!((ack_or_change_time(bench, "a1", &[]), ack_or_change_time(bench, "a9", &[]), bench.answer(waiting)), (0, 208, None));
+    ack_or_change_time(bench, "a0", &[]);
     assert_eq!(received(bench, waiting), "a2");
     subscribe(bench, "one", "COMPLETE_ADD", "c", "");
     bench.pass(5_000);
     assert_eq!(pop(bench, "one", &[]), "c0 c1");
     let waiting = poll(bench, "one", &[("pollTime", "3000")]);
     bench.pass(3_000);
-    assert_eq!(received(bench, waiting), NOTHING);
+    assert_eq!(received(bench, waiting), POLLING_TIMEOUT);
 }
 
 #[test]
-fn what_is_not_acknowledged_comes_again() {
+fn unacknowledged_messages_are_redelivered() {
     let bench = &mut bench("", "");
     for client in ["one", "two"] {
         subscribe(bench, client, "PARTIAL_ADD", "a", "");
     }
     send(bench, "aa");
-    assert_eq!(["1", "1", "2"].map(|id| pop(bench, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", NOTHING]);
-    settle(bench, "a0", &[]);
-    settle(bench, "a1", &[("invisibleTime", "8000")]);
-    assert_eq!(settle(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]), 208, "not its newest handle");
+    assert_eq!(["1", "1", "2"].map(|id| pop(bench, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", POLLING_TIMEOUT]);
+    ack_or_change_time(bench, "a0", &[]);
+    ack_or_change_time(bench, "a1", &[("invisibleTime", "8000")]);
+    assert_eq!(ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]), 208, "not its newest handle");
     let waiting = poll(bench, "two", &[("pollTime", "20000")]);
     bench.pass(7_999);
     assert_eq!(bench.answer(waiting), None);
     bench.pass(1);
     assert_eq!(received(bench, waiting), "a1+");
-    settle(bench, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
+    ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
     assert_eq!(pop(bench, "one", &[]), "a1+", "a suspension does not count");
 }
 
 #[test]
-fn a_wildcard_group_gets_all_in_turns() {
+fn wildcard_group_receives_all_lite_topics_round_robin() {
     let bench = &mut bench("", WILDCARD);
     send(bench, "aab");
     assert_eq!(["PARTIAL_ADD", "COMPLETE_ADD"].map(|action| subscribe(bench, "one", action, "", "")), [604, 0]);
     send(bench, "c");
     for expected in ["a0", "b0", "c0", "a1"] {
         assert_eq!(pop(bench, "one", &[("maxMsgNum", "1")]), expected);
-        settle(bench, expected, &[]);
+        ack_or_change_time(bench, expected, &[]);
     }
 }
 
 #[test]
-fn in_an_exclusive_group_the_last_client_has_it() {
+fn last_subscriber_owns_the_lite_topic_in_an_exclusive_group() {
     let bench = &mut bench("", EXCLUSIVE);
     send(bench, "aaa");
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     bench.outside.clear();
     subscribe(bench, "two", "PARTIAL_ADD", "a", r#","offsetOption":{"type":"TAIL_N","value":2}"#);
-    let [Action::Push { command, .. }] = &bench.outside[..] else { panic!("{:?}", bench.outside) };
+    let [Action::NotifyClient { command, .. }] = &bench.outside[..] else { panic!("{:?}", bench.outside) };
     assert_eq!((command.code, command.ext.get("clientId")), (request::NOTIFY_UNSUBSCRIBE_LITE, Some("one")));
-    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [NOTHING, "a1 a2"]);
+    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a1 a2"]);
 }
 
 #[test]
-fn limits_and_wrong_names_are_refused() {
+fn exceeded_limits_and_invalid_names_are_rejected() {
     let bench = &mut bench("enableLmqQuota = true\nmaxLmqConsumeQueueNum = 2\nmaxLiteSubscriptionCount = 2", "");
     assert_eq!(send(bench, "abca/"), [0, 0, 2017, 0, 29]);
     assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(bench, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
@@ -256,23 +256,23 @@ fn limits_and_wrong_names_are_refused() {
 }
 
 #[test]
-fn a_message_is_numbered_when_it_arrives_whatever_it_says() {
+fn queue_offset_is_assigned_on_arrival_regardless_of_properties() {
     let bench = &mut bench("", "");
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
-    for more in ["DELAY\u{1}1", "INNER_MULTI_QUEUE_OFFSET\u{1}7"] {
-        bench.produce("t", 0, "a", &format!("__LITE_TOPIC\u{1}a\u{2}{more}"));
+    for extra in ["DELAY\u{1}1", "INNER_MULTI_QUEUE_OFFSET\u{1}7"] {
+        bench.produce("t", 0, "a", &format!("__LITE_TOPIC\u{1}a\u{2}{extra}"));
     }
     bench.pass(1_000);
     assert_eq!(pop(bench, "one", &[]), "a0 a1");
 }
 
 #[test]
-fn a_lite_topic_goes_by_age_or_with_its_parent_and_begins_anew() {
+fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     let bench = &mut bench(EXPIRING, "");
-    let left = |bench: &Bench| (stored(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
+    let left = |bench: &Bench| (stored_lite_topics(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     send(bench, "ab");
-    assert_eq!((pop(bench, "one", &[]), settle(bench, "a0", &[])), ("a0".to_owned(), 0));
+    assert_eq!((pop(bench, "one", &[]), ack_or_change_time(bench, "a0", &[])), ("a0".to_owned(), 0));
     bench.pass(40_000);
     send(bench, "b");
     bench.pass(40_000);
@@ -287,13 +287,13 @@ fn a_lite_topic_goes_by_age_or_with_its_parent_and_begins_anew() {
 }
 
 /// How many queues the broker examines for the subscriptions of these clients and one poll of each.
-fn examined_for(bench: &mut Scene, clients: &[&str], names: &str) -> usize {
-    let before = bench.machine.core.lite.examined;
+fn examined_for(bench: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
+    let before = bench.machine.core.lite.examined_queues;
     for client in clients {
         subscribe(bench, client, "COMPLETE_ADD", names, "");
-        assert_eq!(pop(bench, client, &[]), NOTHING);
+        assert_eq!(pop(bench, client, &[]), POLLING_TIMEOUT);
     }
-    bench.machine.core.lite.examined - before
+    bench.machine.core.lite.examined_queues - before
 }
 
 #[test]
@@ -315,9 +315,9 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     assert_eq!(reset(bench, -1, &[]), 0);
     subscribe(bench, "one", "COMPLETE_ADD", "", "");
     let first = poll(bench, "one", &[]);
-    assert_eq!((bench.machine.core.lite.examined, bench.answer(first)), (EXAMINED_PER_TURN_MAX, None));
+    assert_eq!((bench.machine.core.lite.examined_queues, bench.answer(first)), (EXAMINED_PER_TURN_MAX, None));
     bench.pass(0);
-    assert_eq!((bench.machine.core.lite.examined, received(bench, first)), (count, NOTHING.to_owned()));
+    assert_eq!((bench.machine.core.lite.examined_queues, received(bench, first)), (count, POLLING_TIMEOUT.to_owned()));
     assert_eq!(examined_for(bench, &["one", "two", "three", "one"], ""), 0);
     send(bench, "z");
     assert_eq!(pop(bench, "three", &[]), "z0");

@@ -5,28 +5,28 @@ use super::*;
 /// The clients that were told to drop a lite topic since the last call.
 fn notified(bench: &mut Bench) -> Vec<String> {
     let client = |action| match action {
-        Action::Push { command, .. } => command.ext.get("clientId").map(str::to_owned),
+        Action::NotifyClient { command, .. } => command.ext.get("clientId").map(str::to_owned),
         _ => None,
     };
     bench.outside.drain(..).filter_map(client).collect()
 }
 
 #[test]
-fn a_batch_whose_head_is_not_acknowledged_comes_again_whole_and_alone() {
+fn batch_with_unacked_first_message_is_redelivered_without_later_messages() {
     let bench = &mut bench("", "");
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     send(bench, "aaa");
     pop(bench, "one", &[]);
-    assert_eq!(["a1", "a2"].map(|message| settle(bench, message, &[])), [0, 0]);
+    assert_eq!(["a1", "a2"].map(|message| ack_or_change_time(bench, message, &[])), [0, 0]);
     send(bench, "aa");
     bench.pass(5_000);
     assert_eq!([consume(bench, "one"), consume(bench, "one")], ["a0+ a1 a2", "a3 a4"]);
 }
 
 /// Each way to end the delivery of `a0` to client `one`, with the group's attributes, and who gets the message next.
-type Ending = (&'static str, fn(&mut Scene), &'static str);
+type DeliveryEndCase = (&'static str, fn(&mut LiteFixture), &'static str);
 
-const ENDINGS: [Ending; 7] = [
+const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
     ("", |bench| bench.pass(5_000), "one"),
     ("", |bench| assert_eq!(reset(bench, 0, &[]), 0), "one"),
     (EXCLUSIVE, |bench| assert_eq!(subscribe(bench, "two", "PARTIAL_ADD", "a", ""), 0), "two"),
@@ -65,21 +65,21 @@ const ENDINGS: [Ending; 7] = [
 
 #[test]
 fn a_handle_has_no_effect_once_its_delivery_is_over() {
-    for (number, (attributes, end, next)) in ENDINGS.into_iter().enumerate() {
+    for (number, (attributes, end, next)) in DELIVERY_END_CASES.into_iter().enumerate() {
         let bench = &mut bench(EXPIRING, attributes);
         subscribe(bench, "one", "PARTIAL_ADD", "a", "");
         send(bench, "a");
         pop(bench, "one", &[]);
-        let late = bench.handles["a0"].clone();
+        let stale_handle = bench.handles["a0"].clone();
         end(bench);
         // Until it is handed out again, a message whose time has merely run out can still be acknowledged.
         if number > 0 {
-            settle_with(bench, "a0", &late, &[]);
+            ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
         }
         subscribe(bench, next, "COMPLETE_ADD", "a", "");
         assert_eq!(pop(bench, next, &[]).replace('+', ""), "a0", "ending {number}");
-        assert_eq!(settle_with(bench, "a0", &late, &[("invisibleTime", "60000")]), 208, "ending {number}");
-        settle_with(bench, "a0", &late, &[]);
+        assert_eq!(ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[("invisibleTime", "60000")]), 208, "ending {number}");
+        ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
         bench.pass(5_000);
         assert_eq!(consume(bench, next).replace('+', ""), "a0", "ending {number}");
     }
@@ -87,41 +87,41 @@ fn a_handle_has_no_effect_once_its_delivery_is_over() {
 
 #[test]
 fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
-    let run = |attributes, between: fn(&mut Scene)| {
+    let run = |attributes, between: fn(&mut LiteFixture)| {
         let bench = &mut bench(EXPIRING, attributes);
         subscribe(bench, "one", "PARTIAL_ADD", "a", "");
         send(bench, "a");
         pop(bench, "one", &[]);
         let handle = bench.handles["a0"].clone();
         between(bench);
-        let code = settle_with(bench, "a0", &handle, &[]);
+        let code = ack_or_change_time_with_handle(bench, "a0", &handle, &[]);
         subscribe(bench, "one", "COMPLETE_ADD", "a", "");
         (code, pop(bench, "one", &[]))
     };
-    let comes_again = (208, "a0".to_owned());
-    assert_eq!(run("", |bench| restart_cleanly(bench)), (0, NOTHING.to_owned()));
-    assert_eq!(run(EXCLUSIVE, |bench| restart_cleanly(bench)), comes_again);
-    let reset_since = |bench: &mut Scene| {
+    let redelivered = (208, "a0".to_owned());
+    assert_eq!(run("", |bench| restart_cleanly(bench)), (0, POLLING_TIMEOUT.to_owned()));
+    assert_eq!(run(EXCLUSIVE, |bench| restart_cleanly(bench)), redelivered);
+    let reset_since = |bench: &mut LiteFixture| {
         restart_cleanly(bench);
         reset(bench, 0, &[]);
     };
-    assert_eq!(run("", reset_since), comes_again);
-    let made_again = |bench: &mut Scene| {
+    assert_eq!(run("", reset_since), redelivered);
+    let recreated = |bench: &mut LiteFixture| {
         bench.pass(61_000);
         send(bench, "a");
         assert_eq!(pop(bench, "one", &[]), "a0");
         restart_cleanly(bench);
     };
-    assert_eq!(run("", made_again), comes_again);
+    assert_eq!(run("", recreated), redelivered);
 }
 
 #[test]
 fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
     let bench = &mut bench("", EXCLUSIVE);
-    let repeat = |bench: &mut Scene, client| {
+    let repeat = |bench: &mut LiteFixture, client| {
         assert_eq!(subscribe(bench, client, "COMPLETE_ADD", "a", ""), 0);
         send(bench, "a");
-        consume(bench, client) != NOTHING
+        consume(bench, client) != POLLING_TIMEOUT
     };
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     subscribe(bench, "two", "PARTIAL_ADD", "a", "");
@@ -138,15 +138,15 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
 }
 
 #[test]
-fn clients_that_subscribe_by_their_list_alone_take_over_once() {
+fn clients_using_only_complete_add_take_over_once() {
     let bench = &mut bench("", EXCLUSIVE);
     for client in ["one", "two", "one"] {
         subscribe(bench, client, "COMPLETE_ADD", "a", "");
     }
     send(bench, "a");
-    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [NOTHING, "a0"]);
+    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a0"]);
     for names in ["", "a"] {
         subscribe(bench, "one", "COMPLETE_ADD", names, "");
     }
-    assert_eq!(["two", "one"].map(|client| pop(bench, client, &[])), [NOTHING, "a0"]);
+    assert_eq!(["two", "one"].map(|client| pop(bench, client, &[])), [POLLING_TIMEOUT, "a0"]);
 }

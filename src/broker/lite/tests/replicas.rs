@@ -2,41 +2,41 @@
 
 use super::*;
 
-fn slave() -> Scene {
+fn slave() -> LiteFixture {
     let mut slave = bench(EXPIRING, "");
-    slave.machine.core.turn.becomes(Role::Slave, BrokerId(1));
+    slave.machine.core.turn.set_role(Role::Slave, BrokerId(1));
     slave.machine.store.follow_master();
     slave
 }
 
-fn copy_log(master: &Bench, slave: &mut Bench) {
+fn replicate_log(master: &Bench, slave: &mut Bench) {
     let (from, now) = (slave.machine.store.written(), slave.now.wall);
-    let bytes = master.machine.store.view().log_bytes(from, 1 << 20, Patience::MayBlock).unwrap().unwrap();
+    let bytes = master.machine.store.view().log_bytes(from, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
     slave.machine.store.append_raw(from, bytes, now).unwrap();
     slave.pass(0);
 }
 
-fn copy_offsets(offsets: &[u8], slave: &mut Bench) {
-    slave.event(Event::Fetched(Fetched::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(offsets).unwrap()))));
+fn replicate_offsets(offsets: &[u8], slave: &mut Bench) {
+    slave.event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(offsets).unwrap()))));
 }
 
 fn promote(slave: &mut Bench) {
     assert!(slave.machine.store.lead());
-    slave.machine.core.turn.becomes(Role::AsyncMaster, BrokerId(0));
+    slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId(0));
 }
 
 #[test]
-fn a_slave_deletes_a_lite_topic_when_its_master_says_so_and_not_by_its_own_clock() {
+fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
     let (master, slave) = (&mut bench(EXPIRING, ""), &mut slave());
     send(master, "aab");
-    copy_log(master, slave);
+    replicate_log(master, slave);
     slave.pass(600_000);
-    assert_eq!(stored(slave), "ab");
+    assert_eq!(stored_lite_topics(slave), "ab");
     master.pass(40_000);
     send(master, "a");
     master.pass(40_000);
-    copy_log(master, slave);
-    assert_eq!([stored(master), stored(slave)], ["a", "a"]);
+    replicate_log(master, slave);
+    assert_eq!([stored_lite_topics(master), stored_lite_topics(slave)], ["a", "a"]);
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
     send(master, "b");
     master.pass(40_000);
     send(master, "aaa");
-    copy_log(master, slave);
-    copy_offsets(&stale, slave);
+    replicate_log(master, slave);
+    replicate_offsets(&stale, slave);
     promote(slave);
     restart(master, stale);
     for broker in [master, slave] {
@@ -59,7 +59,7 @@ fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
         assert_eq!(consume(broker, "one"), "a0 a1 a2 b1");
         restart_cleanly(broker);
         subscribe(broker, "one", "COMPLETE_ADD", "ab", "");
-        assert_eq!(consume(broker, "one"), NOTHING, "a deletion is replayed once");
+        assert_eq!(consume(broker, "one"), POLLING_TIMEOUT, "a deletion is replayed once");
     }
 }
 
@@ -70,8 +70,8 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
         send(master, "a");
         let (mut actions, now) = (Vec::new(), master.now.wall);
         let line = LiteDeletion::Expired { queue: "%LMQ%$t$a", end: QueueOffset(1) }.to_string();
-        let (_, mut parts) = split(&mut master.machine.core, &mut actions);
-        journal::write(&mut parts, LITE_DELETIONS, [line]);
+        let (_, mut context) = lite_and_context(&mut master.machine.core, &mut actions);
+        journal::write(&mut context, LITE_DELETIONS, [line]);
         let Some(Action::Append { messages, .. }) = actions.pop() else { panic!("no record") };
         if is_before_record {
             send(master, "a");
@@ -81,7 +81,7 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
         if !is_before_record {
             send(master, "a");
         }
-        copy_log(master, slave);
+        replicate_log(master, slave);
         promote(slave);
         for broker in [master, slave] {
             subscribe(broker, "one", "PARTIAL_ADD", "a", "");
@@ -96,11 +96,11 @@ fn a_slave_that_misses_the_deletion_of_a_parent_keeps_nothing_of_it() {
     subscribe(master, "one", "PARTIAL_ADD", "a", "");
     send(master, "ab");
     consume(master, "one");
-    copy_offsets(&saved_offsets(master), slave);
+    replicate_offsets(&saved_offsets(master), slave);
     master.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
     create_parent(master);
     send(master, "aa");
-    copy_log(master, slave);
+    replicate_log(master, slave);
     promote(slave);
     subscribe(slave, "one", "COMPLETE_ADD", "ab", "");
     assert_eq!(consume(slave, "one"), "a0 a1");

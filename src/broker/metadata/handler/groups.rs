@@ -14,7 +14,7 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::groups::GROUPS_MAX;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::ResetTarget;
-use crate::broker::responses::Answer;
+use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::protocol::body::group::{
     GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupTable,
@@ -28,20 +28,20 @@ use crate::protocol::headers::group_admin::{
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-use super::topics::{QUEUES_MAX, page, remove_retry_topics};
+use super::topics::{QUEUES_MAX, requested_page, remove_retry_topics};
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::attributes::alter_group;
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::requests::body::body;
+use crate::broker::requests::body::decode_body;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
-pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
-    put_groups(catalogue, turn, vec![body(command)?])
+pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+    put_groups(catalogue, turn, vec![decode_body(command)?])
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: all of them or none.
-pub(crate) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
-    let list: SubscriptionGroupList = body(command)?;
+pub(crate) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+    let list: SubscriptionGroupList = decode_body(command)?;
     put_groups(catalogue, turn, list.group_config_list)
 }
 
@@ -49,20 +49,20 @@ fn put_groups(
     catalogue: &mut Catalogue,
     turn: &Turn,
     mut groups: Vec<SubscriptionGroupConfig>,
-) -> Result<Answer, Error> {
+) -> Result<GatedResponse, Error> {
     for group in &mut groups {
         check_group(group)?;
-        let current = catalogue.groups.get(&group.group_name).map(|(_, known)| &known.attributes);
+        let current = catalogue.groups.get(&group.group_name).map(|(_, existing)| &existing.attributes);
         group.attributes = alter_group(current, &group.attributes)?;
     }
-    let new = groups.iter().filter(|group| catalogue.groups.get(&group.group_name).is_none()).count();
-    if catalogue.groups.len() + new > GROUPS_MAX {
+    let new_count = groups.iter().filter(|group| catalogue.groups.get(&group.group_name).is_none()).count();
+    if catalogue.groups.len() + new_count > GROUPS_MAX {
         return Err(Error::TableFull { what: "groups", limit: GROUPS_MAX });
     }
     for group in groups {
         catalogue.groups.put(turn.time.wall, group);
     }
-    Ok(Answer::changed(ConfigFile::Groups, ok()))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
 }
 
 fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
@@ -77,43 +77,43 @@ fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
 }
 
 /// DELETE_SUBSCRIPTIONGROUP, with its offsets, messages in flight and retries when that is asked for.
-pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec<Action>) -> Result<Answer, Error> {
+pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec<Action>) -> Result<GatedResponse, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let (group, now) = (header.group_name, core.turn.time.wall);
     // As in Java: nobody would find the offsets of its many queues again.
     let is_lite =
-        core.catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
+        core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
     lite::handler::admin::delete_group(core, group, actions);
     let keeps_offsets = !header.clean_offset && !is_lite;
-    let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
+    let retry_topics = RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets);
     remove_retry_topics(core, now, retry_topics, actions);
-    if core.catalogue.groups.remove(now, group) {
+    if core.metadata.groups.remove(now, group) {
         tracing::info!(broker = %core.turn.identity, group, clean_offset = header.clean_offset, "group deleted");
     }
     if !keeps_offsets {
         core.consumption.offsets.remove_group(now, group);
     }
-    core.clients.consumers.forget(group);
+    core.clients.consumers.remove_offline_group(group);
     core.stats.remove_group(group);
-    Ok(Answer::changed(ConfigFile::Groups, ok()))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: everything, or a page for clients that ask for pages.
 pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
     let header = AllGroupConfigRequest::decode(&command.ext)?;
     let mut table = catalogue.groups.to_table();
-    let known = table.subscription_group_table.len();
-    let page = page(table.data_version, known, header.data_version, header.group_seq, header.max_group_num);
+    let group_count = table.subscription_group_table.len();
+    let page = requested_page(table.data_version, group_count, header.data_version, header.group_seq, header.max_group_num);
     if page.size != usize::MAX {
         let groups = std::mem::take(&mut table.subscription_group_table);
         table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect();
         let SubscriptionGroupTable { forbidden_table, subscription_group_table, .. } = &mut table;
         forbidden_table.retain(|group, _| subscription_group_table.contains_key(group));
     }
-    let mut answer = ok_json(&table);
-    let total = i32::try_from(known).unwrap_or(i32::MAX);
-    AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut answer.ext);
-    Ok(answer)
+    let mut response = ok_json(&table);
+    let total = i32::try_from(group_count).unwrap_or(i32::MAX);
+    AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
+    Ok(response)
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. Unlike Java's, this question does not create the group.
@@ -124,7 +124,7 @@ pub(crate) fn group_config(catalogue: &Catalogue, command: &Command) -> Result<C
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: takes a topic from a group, gives it back, or only tells.
-pub(crate) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+pub(crate) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
     let header = GroupForbiddenRequest::decode(&command.ext)?;
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {
@@ -139,7 +139,7 @@ pub(crate) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &
         readable: !catalogue.groups.is_reading_forbidden(group, topic),
         topic: topic.to_owned(),
     });
-    Ok(Answer::changed(ConfigFile::Groups, response))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, response))
 }
 
 /// CLONE_GROUP_OFFSET: one topic or all of the group. (Java clones only the topic of the header.)
@@ -147,7 +147,7 @@ pub(crate) fn clone_group_offset(
     core: &mut Core,
     command: &Command,
     actions: &mut Vec<Action>,
-) -> Result<Answer, Error> {
+) -> Result<GatedResponse, Error> {
     let header = CloneGroupOffsetRequest::decode(&command.ext)?;
     let (source, target) = (header.src_group, header.dest_group);
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
@@ -161,29 +161,29 @@ pub(crate) fn clone_group_offset(
     for topic in topics {
         let from = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         let consumed = header.offline || may_consume(&core.clients, source, &topic);
-        if !consumed || source == target || !core.consumption.offsets.has(&from) {
+        if !consumed || source == target || !core.consumption.offsets.contains(&from) {
             continue;
         }
-        let Some(queues) = core.catalogue.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
+        let Some(queues) = core.metadata.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
         let offset_in = |id| {
             core.consumption.offsets.committed(&from, id).unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..queues).map(QueueId).map(|id| (id, offset_in(id))).collect();
         let pair = TopicGroup { topic, group: target.into() };
-        RetryTopics::of(core).moving_group(&pair, ResetTarget::Offsets, &offsets);
+        RetryTopics::new(core).before_offset_reset(&pair, ResetTarget::Offsets, &offsets);
         core.consumption.offsets.clone_group(core.turn.time.wall, &pair.topic, source, target);
     }
-    core.pops.offsets_replaced();
+    core.pop.on_offsets_replaced();
     if source != target {
         lite::handler::admin::clone_offsets(core, &header, actions);
     }
-    Ok(Answer::changed(ConfigFile::offsets(&core.turn.config.store), ok()))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))
 }
 
 /// Whether a group that is online subscribes to the topic; a group that is not may have consumed anything.
 pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
     let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
-    subscriptions.is_none_or(|known| known.is_empty() || known.contains_key(topic))
+    subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
 }
 
 /// QUERY_CORRECTION_OFFSET: per queue the smallest offset of all groups but the filtered ones, and no limit where the
@@ -192,24 +192,24 @@ pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
-    let of_topic = || consumption.offsets.iter().filter(|(key, _)| &*key.topic == header.topic);
-    for (key, queues) in of_topic() {
+    let topic_offsets = || consumption.offsets.iter().filter(|(key, _)| &*key.topic == header.topic);
+    for (key, queues) in topic_offsets() {
         if filtered.contains(&&*key.group) {
             continue;
         }
         for (queue, offset) in queues {
             if *offset >= turn.view.queue_range(header.topic, *queue).min {
-                let known = smallest.entry(queue.0).or_insert(offset.0);
-                *known = offset.0.min(*known);
+                let min_offset = smallest.entry(queue.0).or_insert(offset.0);
+                *min_offset = offset.0.min(*min_offset);
             }
         }
     }
-    let compared = of_topic().filter(|(key, _)| &*key.group == header.compare_group);
+    let compared = topic_offsets().filter(|(key, _)| &*key.group == header.compare_group);
     for (queue, offset) in compared.flat_map(|(_, queues)| queues) {
-        if let Some(known) = smallest.get_mut(&queue.0)
-            && *known > offset.0
+        if let Some(min_offset) = smallest.get_mut(&queue.0)
+            && *min_offset > offset.0
         {
-            *known = i64::MAX;
+            *min_offset = i64::MAX;
         }
     }
     Ok(ok_json(&CorrectionOffsets { correction_offsets: smallest }))

@@ -24,7 +24,7 @@ use crate::protocol::topic_name;
 
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::Loaded;
+use crate::broker::engine::core::LoadedMetadata;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::persistence::ConfigFile;
@@ -39,106 +39,106 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A table whose file was not whole.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct LostFile {
     file: ConfigFile,
     /// What was wrong with it.
-    what: String,
+    problem: String,
     /// What was taken instead; none when there was nothing.
-    instead: Option<String>,
+    fallback: Option<String>,
 }
 
 /// What a file holds.
-enum Found {
-    Whole(Vec<u8>),
+enum FileContent {
+    Valid(Vec<u8>),
     /// Nothing that anybody could mend.
-    Nothing(&'static str),
-    Damaged(String),
+    MissingOrEmpty(&'static str),
+    Corrupt(String),
 }
 
 /// A table in its own file, or in the version before it.
 #[derive(Default)]
-struct Search {
+struct FileSearch {
     /// The name of the first whole one, and what it holds.
-    whole: Option<(String, Vec<u8>)>,
+    valid: Option<(String, Vec<u8>)>,
     /// What was wrong with the file itself.
-    wrong: Option<String>,
+    problem: Option<String>,
     /// The first thing that somebody could mend, and where.
-    damaged: Option<(ConfigFile, String)>,
+    corruption: Option<(ConfigFile, String)>,
 }
 
 /// Reads all tables of a store, and says which were not whole.
 ///
 /// # Errors
 /// A file cannot be read or is damaged, and there is no version before it.
-pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(Loaded, Vec<Lost>), StartError> {
+pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetadata, Vec<LostFile>), StartError> {
     let mut lost = Vec::new();
-    let mut table = |file| load_one(disk, &store.config_dir(), file, &mut lost);
-    let loaded = Loaded {
+    let mut table = |file| load_file(disk, &store.config_dir(), file, &mut lost);
+    let loaded = LoadedMetadata {
         topics: table(ConfigFile::Topics)?,
         groups: table(ConfigFile::Groups)?,
         consumer_offsets: table(ConfigFile::offsets(store))?,
         delay_offsets: table(ConfigFile::DelayOffsets)?,
         request_modes: table(ConfigFile::RequestModes)?,
         order_info: table(ConfigFile::OrderInfo)?,
-        ..Loaded::default()
+        ..LoadedMetadata::default()
     };
     Ok((loaded, lost))
 }
 
-fn load_one(
+fn load_file(
     disk: &dyn Disk,
-    folder: &Path,
+    dir: &Path,
     file: ConfigFile,
-    lost: &mut Vec<Lost>,
+    lost: &mut Vec<LostFile>,
 ) -> Result<Option<Vec<u8>>, StartError> {
-    let own = find(disk, folder, file)?;
+    let own = find_valid_file(disk, dir, file)?;
     // Positions stand elsewhere after `enableLmq` was changed, and what they were before it was changed the last time is still here.
     let other = match file {
-        ConfigFile::ConsumerOffsets => find(disk, folder, ConfigFile::LmqConsumerOffsets)?,
-        ConfigFile::LmqConsumerOffsets => find(disk, folder, ConfigFile::ConsumerOffsets)?,
-        _ => Search::default(),
+        ConfigFile::ConsumerOffsets => find_valid_file(disk, dir, ConfigFile::LmqConsumerOffsets)?,
+        ConfigFile::LmqConsumerOffsets => find_valid_file(disk, dir, ConfigFile::ConsumerOffsets)?,
+        _ => FileSearch::default(),
     };
-    let (wrong, whole) = match (own.whole, other.whole) {
-        (Some((_, older)), Some((name, content))) if is_younger(&content, &older) => {
+    let (problem, valid) = match (own.valid, other.valid) {
+        (Some((_, older)), Some((name, content))) if is_newer(&content, &older) => {
             (Some(format!("it is older than {name}")), Some((name, content)))
         }
-        (whole, other) => (own.wrong, whole.or(other)),
+        (valid, other) => (own.problem, valid.or(other)),
     };
-    if whole.is_none()
-        && let Some((file, damaged)) = own.damaged.or(other.damaged)
+    if valid.is_none()
+        && let Some((file, corruption)) = own.corruption.or(other.corruption)
     {
-        return Err(unreadable(folder, file, &damaged));
+        return Err(unreadable_error(dir, file, &corruption));
     }
-    let (instead, content) = whole.unzip();
-    lost.extend(wrong.map(|what| Lost { file, what, instead }));
+    let (fallback, content) = valid.unzip();
+    lost.extend(problem.map(|reason| LostFile { file, problem: reason, fallback }));
     Ok(content)
 }
 
-fn is_younger(one: &[u8], other: &[u8]) -> bool {
+fn is_newer(one: &[u8], other: &[u8]) -> bool {
     let tables = (ConsumerOffsets::from_json(one), ConsumerOffsets::from_json(other));
-    matches!(tables, (Ok(one), Ok(other)) if one.is_younger_than(&other))
+    matches!(tables, (Ok(one), Ok(other)) if one.is_newer_than(&other))
 }
 
-fn find(disk: &dyn Disk, folder: &Path, file: ConfigFile) -> Result<Search, StartError> {
-    let mut search = Search::default();
+fn find_valid_file(disk: &dyn Disk, dir: &Path, file: ConfigFile) -> Result<FileSearch, StartError> {
+    let mut search = FileSearch::default();
     for name in [file.file_name().to_owned(), format!("{}.bak", file.file_name())] {
-        let wrong = match read(disk, &folder.join(&name), file).map_err(|error| unreadable(folder, file, &error))? {
-            Found::Whole(content) => {
-                search.whole = Some((name, content));
+        let problem = match read(disk, &dir.join(&name), file).map_err(|error| unreadable_error(dir, file, &error))? {
+            FileContent::Valid(content) => {
+                search.valid = Some((name, content));
                 break;
             }
             // Of positions that were there nothing else tells.
-            Found::Nothing(wrong) if wrong == MISSING || !file.holds_offsets() => wrong.to_owned(),
-            Found::Nothing(wrong) => {
-                search.damaged.get_or_insert((file, wrong.to_owned()));
-                wrong.to_owned()
+            FileContent::MissingOrEmpty(problem) if problem == MISSING || !file.holds_offsets() => problem.to_owned(),
+            FileContent::MissingOrEmpty(problem) => {
+                search.corruption.get_or_insert((file, problem.to_owned()));
+                problem.to_owned()
             }
-            Found::Damaged(wrong) => {
-                search.damaged.get_or_insert((file, wrong.clone()));
-                wrong
+            FileContent::Corrupt(problem) => {
+                search.corruption.get_or_insert((file, problem.clone()));
+                problem
             }
         };
-        search.wrong.get_or_insert(wrong);
+        search.problem.get_or_insert(problem);
     }
     Ok(search)
 }
@@ -146,9 +146,9 @@ fn find(disk: &dyn Disk, folder: &Path, file: ConfigFile) -> Result<Search, Star
 const MISSING: &str = "it is missing";
 const EMPTY: &str = "it is empty";
 
-fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<Found> {
+fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileContent> {
     if !disk.exists(path) {
-        return Ok(Found::Nothing(MISSING));
+        return Ok(FileContent::MissingOrEmpty(MISSING));
     }
     let mut content = disk.read(path)?;
     if content.starts_with(BYTE_ORDER_MARK) {
@@ -156,45 +156,45 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<Found
     }
     let text = content.iter().filter(|byte| !byte.is_ascii_whitespace() && **byte != 0);
     if matches!(text.take(3).collect::<Vec<_>>()[..], [] | [b'{', b'}']) {
-        return Ok(Found::Nothing(EMPTY));
+        return Ok(FileContent::MissingOrEmpty(EMPTY));
     }
     let checked = match file {
-        ConfigFile::Topics => Topics::check(&content),
-        ConfigFile::Groups => Groups::check(&content),
+        ConfigFile::Topics => Topics::validate_json(&content),
+        ConfigFile::Groups => Groups::validate_json(&content),
         ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
-        ConfigFile::DelayOffsets => Delays::check(&content),
+        ConfigFile::DelayOffsets => Delays::validate_file(&content),
         ConfigFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
         // Nothing is lost without it, so it keeps no broker from starting.
         ConfigFile::OrderInfo => Ok(()),
     };
     Ok(match checked {
-        Ok(()) => Found::Whole(content),
-        Err(JsonError::Data(error)) if error.is_data() => Found::Damaged(format!("it holds something else: {error}")),
-        Err(error) => Found::Damaged(format!("it is no JSON: {error}")),
+        Ok(()) => FileContent::Valid(content),
+        Err(JsonError::Data(error)) if error.is_data() => FileContent::Corrupt(format!("it holds something else: {error}")),
+        Err(error) => FileContent::Corrupt(format!("it is no JSON: {error}")),
     })
 }
 
-pub(crate) fn unreadable(folder: &Path, file: ConfigFile, error: &dyn std::fmt::Display) -> StartError {
-    StartError::File { folder: folder.display().to_string(), file: file.file_name(), reason: error.to_string() }
+pub(crate) fn unreadable_error(dir: &Path, file: ConfigFile, error: &dyn std::fmt::Display) -> StartError {
+    StartError::File { folder: dir.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
 /// Takes from the store what tables that were lost must have held, and says what became of each.
-pub(crate) fn restore(
+pub(crate) fn restore_lost_tables(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
     turn: &Turn,
     now: Millis,
-    lost: &[Lost],
+    lost: &[LostFile],
 ) {
-    for Lost { file, what, instead } in lost {
-        if instead.is_none() && what == MISSING && !was_written(catalogue, turn, *file) {
+    for LostFile { file, problem, fallback } in lost {
+        if fallback.is_none() && problem == MISSING && !should_exist(catalogue, turn, *file) {
             continue;
         }
-        let is_moved = instead.as_ref().is_some_and(|instead| !instead.starts_with(file.file_name()));
+        let is_moved = fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(file.file_name()));
         if is_moved {
-            consumption.offsets.moved(now);
+            consumption.offsets.mark_migrated(now);
         }
-        let restored = match file {
+        let consequence = match file {
             ConfigFile::RequestModes => "see to the modes of groups with mqadmin setConsumeMode".to_owned(),
             ConfigFile::OrderInfo => "ordered messages that were popped may come again early".to_owned(),
             file if *file != ConfigFile::DelayOffsets && turn.config.dledger.is_some() => {
@@ -212,24 +212,24 @@ pub(crate) fn restore(
             ConfigFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
         };
         let path = turn.config.store.config_dir().join(file.file_name());
-        match instead {
-            Some(instead) if is_moved => {
-                tracing::warn!("{}: {what}; {instead} is taken, as enableLmq was changed", path.display());
+        match fallback {
+            Some(fallback) if is_moved => {
+                tracing::warn!("{}: {problem}; {fallback} is taken, as enableLmq was changed", path.display());
             }
-            Some(instead) => {
-                tracing::warn!("{}: {what}; {instead} is taken, which may be older; {restored}", path.display());
+            Some(fallback) => {
+                tracing::warn!("{}: {problem}; {fallback} is taken, which may be older; {consequence}", path.display());
             }
-            None => tracing::warn!("{}: {what}; {restored}", path.display()),
+            None => tracing::warn!("{}: {problem}; {consequence}", path.display()),
         }
     }
 }
 
 /// Whether a broker that has done what this one did has written the file. Offsets are written with the first of them only.
-fn was_written(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
+fn should_exist(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
     let queues = turn.view.topics_with_queues();
     match file {
         ConfigFile::Topics | ConfigFile::Groups => !queues.is_empty(),
-        ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => catalogue.groups.has_own(),
+        ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => catalogue.groups.has_user_groups(),
         ConfigFile::DelayOffsets => queues.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
         ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
     }
@@ -240,12 +240,12 @@ fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize 
     let mut restored = 0;
     for (name, queues) in turn.view.topics_with_queues() {
         let count = queues.iter().map(|queue| queue.0 + 1).max().unwrap_or(0);
-        let known = catalogue.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
-        let is_whole = known.as_ref().is_some_and(|topic| topic.read_queue_nums >= count);
-        if is_whole || topic_name::is_system(&name) || topic_name::is_lmq(&name) {
+        let existing = catalogue.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
+        let has_all_queues = existing.as_ref().is_some_and(|topic| topic.read_queue_nums >= count);
+        if has_all_queues || topic_name::is_system(&name) || topic_name::is_lmq(&name) {
             continue;
         }
-        let topic = match known {
+        let topic = match existing {
             Some(topic) => TopicConfig { read_queue_nums: count, ..(*topic).clone() },
             None => TopicConfig {
                 topic_name: name.to_string(),
@@ -262,12 +262,12 @@ fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize 
 }
 
 fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, now: Millis) -> usize {
-    let retried = catalogue.topics.iter().filter_map(|(topic, _)| {
+    let with_retry_topics = catalogue.topics.iter().filter_map(|(topic, _)| {
         let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
         group.map(Arc::from)
     });
-    let positioned = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
-    let names: BTreeSet<Arc<str>> = retried.chain(positioned).collect();
+    let with_offsets = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
+    let names: BTreeSet<Arc<str>> = with_retry_topics.chain(with_offsets).collect();
     let missing = names.iter().filter(|name| catalogue.groups.get(name).is_none()).cloned().collect::<Vec<_>>();
     missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, true).is_some()).count()
 }
@@ -279,24 +279,24 @@ mod tests {
 
     /// What is taken of these files, and what is said; or why the start is refused.
     fn check(file: ConfigFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
-            SystemDisk.replace(&folder.path().join(name), content.as_bytes(), None).unwrap();
+            SystemDisk.replace(&dir.path().join(name), content.as_bytes(), None).unwrap();
         }
         let mut lost = Vec::new();
-        match load_one(&SystemDisk, folder.path(), file, &mut lost) {
+        match load_file(&SystemDisk, dir.path(), file, &mut lost) {
             Ok(content) => {
                 let content = String::from_utf8(content.unwrap_or_default()).unwrap();
-                let said = lost.pop().map(|Lost { what, instead, .. }| format!("{what}: {instead:?}"));
-                let said = said.unwrap_or_default();
+                let message = lost.pop().map(|LostFile { problem, fallback, .. }| format!("{problem}: {fallback:?}"));
+                let message = message.unwrap_or_default();
                 assert!(
-                    expected.is_ok_and(|(taken, says)| content == taken && said.contains(says)),
-                    "{content} {said}"
+                    expected.is_ok_and(|(taken, says)| content == taken && message.contains(says)),
+                    "{content} {message}"
                 );
             }
             Err(error) => {
-                let said = error.to_string();
-                assert!(expected.is_err_and(|expected| said.contains(expected)), "{said}");
+                let message = error.to_string();
+                assert!(expected.is_err_and(|expected| message.contains(expected)), "{message}");
             }
         }
     }
@@ -307,20 +307,20 @@ mod tests {
     const DELAYS: &str = r#"{"offsetTable":{1:5}}"#;
 
     #[test]
-    fn a_file_without_its_own_table_is_not_whole() {
+    fn file_without_the_expected_table_is_invalid() {
         let tables = [
             (ConfigFile::Topics, TOPICS, GROUPS),
             (ConfigFile::Groups, GROUPS, TOPICS),
             (ConfigFile::ConsumerOffsets, OFFSETS, DELAYS),
             (ConfigFile::DelayOffsets, DELAYS, OFFSETS),
         ];
-        for (file, own, others) in tables {
-            let (name, before) = (file.file_name(), &*format!("{}.bak", file.file_name()));
-            check(file, &[(name, own), (before, others)], Ok((own, "")));
-            check(file, &[(name, " { }\n"), (before, own)], Ok((own, "it is empty: Some")));
-            check(file, &[(name, others), (before, own)], Ok((own, "it holds something else")));
-            check(file, &[(name, others)], Err("it holds something else"));
-            check(file, &[(name, "[1]"), (before, "{\"x\":")], Err("it holds something else"));
+        for (file, own, other_table) in tables {
+            let (name, backup) = (file.file_name(), &*format!("{}.bak", file.file_name()));
+            check(file, &[(name, own), (backup, other_table)], Ok((own, "")));
+            check(file, &[(name, " { }\n"), (backup, own)], Ok((own, "it is empty: Some")));
+            check(file, &[(name, other_table), (backup, own)], Ok((own, "it holds something else")));
+            check(file, &[(name, other_table)], Err("it holds something else"));
+            check(file, &[(name, "[1]"), (backup, "{\"x\":")], Err("it holds something else"));
         }
         check(ConfigFile::Topics, &[("topics.json", "{}")], Ok(("", "it is empty: None")));
         check(
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_table_of_a_new_broker_is_whole() {
+    fn empty_table_of_a_new_broker_is_valid() {
         // As Java 4.9 and 5.5 write them.
         let tables = [
             (ConfigFile::Topics, r#"{"dataVersion":{"counter":0,"timestamp":1},"topicConfigTable":{}}"#),
@@ -352,27 +352,27 @@ mod tests {
     }
 
     #[test]
-    fn of_positions_in_two_files_the_younger_ones_count() {
+    fn newer_of_two_consumer_offset_files_wins() {
         let table = |timestamp: i64, counter: i64, offset: i64| {
             format!(
                 r#"{{"dataVersion":{{"counter":{counter},"timestamp":{timestamp}}},"offsetTable":{{"t@g":{{0:{offset}}}}}}}"#
             )
         };
         let (plain, lmq) = (ConfigFile::ConsumerOffsets, ConfigFile::LmqConsumerOffsets);
-        let both = |older: &str, younger: &str| {
+        let check_both = |older: &str, newer: &str| {
             for (own, other) in [(plain, lmq), (lmq, plain)] {
                 let (own_name, other_name) = (own.file_name(), other.file_name());
-                check(own, &[(own_name, younger), (other_name, older)], Ok((younger, "")));
-                let says = format!("it is older than {other_name}: Some(\"{other_name}\")");
-                check(own, &[(own_name, older), (other_name, younger)], Ok((younger, &says)));
-                check(own, &[(own_name, "{"), (other_name, younger)], Ok((younger, "it is no JSON")));
+                check(own, &[(own_name, newer), (other_name, older)], Ok((newer, "")));
+                let expected_message = format!("it is older than {other_name}: Some(\"{other_name}\")");
+                check(own, &[(own_name, older), (other_name, newer)], Ok((newer, &expected_message)));
+                check(own, &[(own_name, "{"), (other_name, newer)], Ok((newer, "it is no JSON")));
             }
         };
         // A group may have been moved back since, and a new file of Java's counts from 0.
-        both(&table(5, 9, 500), &table(6, 10, 100));
-        both(&table(5, 9, 500), &table(6, 0, 600));
+        check_both(&table(5, 9, 500), &table(6, 10, 100));
+        check_both(&table(5, 9, 500), &table(6, 0, 600));
         // So few commits that the version is the same.
-        both(&table(5, 9, 500), &table(5, 9, 510));
+        check_both(&table(5, 9, 500), &table(5, 9, 510));
         check(lmq, &[("consumerOffset.json", "{")], Err("consumerOffset.json cannot be read"));
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod tombstone;
 pub(crate) mod topics;
 
 use super::MetadataEffect;
-use super::creation_latency::Creations;
+use super::creation_latency::CreationLatency;
 use crate::broker::engine::action::Action;
 use crate::protocol::ids::Moment;
 
@@ -21,10 +21,10 @@ impl From<MetadataEffect> for Action {
 }
 
 /// Records the latency of the topic and group creations that these actions respond to.
-pub(crate) fn record_creation_latency(creations: &mut Creations, now: Moment, actions: &[Action]) {
+pub(crate) fn record_creation_latency(creations: &mut CreationLatency, now: Moment, actions: &[Action]) {
     let responses = actions.iter().filter_map(|action| match action {
         Action::Reply { to, response } => Some((to, response)),
         _ => None,
     });
-    creations.answered(now, responses);
+    creations.on_responses(now, responses);
 }

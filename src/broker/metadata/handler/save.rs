@@ -8,71 +8,71 @@ use crate::protocol::ids::{Moment, millis};
 
 impl Core {
     /// Starts the writes that are due.
-    pub(crate) fn save(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn persist_due_files(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
-        if self.answers.files.retry_at.is_some_and(|at| now < at) {
+        if self.responses.files.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        self.answers.files.retry_at = None;
-        self.save_tables(actions);
-        let every = millis(self.turn.config.consumer_offset_flush_interval);
-        let due = self.consumption.offsets.is_dirty() && is_due(now, self.answers.files.offsets_saved, every);
+        self.responses.files.retry_at = None;
+        self.persist_tables(actions);
+        let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
+        let due = self.consumption.offsets.is_dirty() && is_due(now, self.responses.files.offsets_saved_at, interval_millis);
         let file = ConfigFile::offsets(&self.turn.config.store);
-        if self.answers.files.start(file, due) {
-            self.answers.files.offsets_saved = now;
-            let content = self.consumption.offsets.persisting();
+        if self.responses.files.try_start_write(file, due) {
+            self.responses.files.offsets_saved_at = now;
+            let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
         // After a crash only the newest copies of delayed messages are recognised (`scheduled/delay/copies.rs`).
-        let is_copying = self.turn.view.expiring().is_some();
-        let every = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
-        let due = self.schedule.delays.is_dirty() && is_due(now, self.answers.files.delays_saved, every);
-        if self.answers.files.start(ConfigFile::DelayOffsets, due) {
-            self.answers.files.delays_saved = now;
-            let content = self.schedule.delays.persisting(self.turn.time.wall);
+        let is_copying = self.turn.view.expiring_before().is_some();
+        let interval_millis = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
+        let due = self.schedule.delays.is_dirty() && is_due(now, self.responses.files.delays_saved_at, interval_millis);
+        if self.responses.files.try_start_write(ConfigFile::DelayOffsets, due) {
+            self.responses.files.delays_saved_at = now;
+            let content = self.schedule.delays.begin_persist(self.turn.time.wall);
             actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
         }
     }
 
-    fn save_tables(&mut self, actions: &mut Vec<Action>) {
-        if self.answers.files.start(ConfigFile::Topics, self.catalogue.topics.is_dirty()) {
-            let content = self.catalogue.topics.persisting();
-            self.catalogue.tables.saving(ConfigFile::Topics);
+    fn persist_tables(&mut self, actions: &mut Vec<Action>) {
+        if self.responses.files.try_start_write(ConfigFile::Topics, self.metadata.topics.is_dirty()) {
+            let content = self.metadata.topics.begin_persist();
+            self.metadata.uncommitted.on_write_started(ConfigFile::Topics);
             actions.push(Action::Persist { file: ConfigFile::Topics, content });
         }
-        if self.answers.files.start(ConfigFile::Groups, self.catalogue.groups.is_dirty()) {
-            let content = self.catalogue.groups.persisting();
-            self.catalogue.tables.saving(ConfigFile::Groups);
+        if self.responses.files.try_start_write(ConfigFile::Groups, self.metadata.groups.is_dirty()) {
+            let content = self.metadata.groups.begin_persist();
+            self.metadata.uncommitted.on_write_started(ConfigFile::Groups);
             actions.push(Action::Persist { file: ConfigFile::Groups, content });
         }
-        if self.answers.files.start(ConfigFile::RequestModes, self.consumption.modes.is_dirty()) {
+        if self.responses.files.try_start_write(ConfigFile::RequestModes, self.consumption.request_modes.is_dirty()) {
             actions
-                .push(Action::Persist { file: ConfigFile::RequestModes, content: self.consumption.modes.persisting() });
+                .push(Action::Persist { file: ConfigFile::RequestModes, content: self.consumption.request_modes.begin_save() });
         }
     }
 
     /// Whether topics or groups are on their way to the disk. Nobody waits for writes that fail.
-    pub(crate) fn is_saving_tables(&self) -> bool {
-        let files = &self.answers.files;
-        let is_dirty = self.catalogue.topics.is_dirty() || self.catalogue.groups.is_dirty();
+    pub(crate) fn is_persisting_tables(&self) -> bool {
+        let files = &self.responses.files;
+        let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
         files.retry_at.is_none()
             && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))
     }
 
     /// The last state of every file, written when the broker stops; whatever was under way has ended by then.
-    pub(crate) fn final_files(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
+    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
         let mut files = vec![
-            (ConfigFile::Topics, self.catalogue.topics.persisting()),
-            (ConfigFile::Groups, self.catalogue.groups.persisting()),
-            (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.persisting()),
-            (ConfigFile::DelayOffsets, self.schedule.delays.persisting(self.turn.time.wall)),
+            (ConfigFile::Topics, self.metadata.topics.begin_persist()),
+            (ConfigFile::Groups, self.metadata.groups.begin_persist()),
+            (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.begin_persist()),
+            (ConfigFile::DelayOffsets, self.schedule.delays.begin_persist(self.turn.time.wall)),
         ];
-        files.extend(self.pops.order_file(self.turn.time.wall).map(|content| (ConfigFile::OrderInfo, content)));
+        files.extend(self.pop.order_file(self.turn.time.wall).map(|content| (ConfigFile::OrderInfo, content)));
         files
     }
 }
 
 /// Whether `every` milliseconds have passed.
-fn is_due(now: Moment, last: Moment, every: i64) -> bool {
-    now.since(last) >= every
+fn is_due(now: Moment, last: Moment, interval_millis: i64) -> bool {
+    now.since(last) >= interval_millis
 }

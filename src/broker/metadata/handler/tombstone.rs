@@ -15,7 +15,7 @@ use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::responses::Answer;
+use crate::broker::responses::GatedResponse;
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, NewMessage};
 
@@ -35,14 +35,14 @@ pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestI
 }
 
 /// The response to a deletion whose tombstone is in the log, or not.
-pub(crate) fn appended(
+pub(crate) fn on_appended(
     catalogue: &mut Catalogue,
     turn: &Turn,
     topic: Arc<str>,
     result: Result<Appended, Error>,
-) -> Answer {
-    let end = result.as_ref().map_or_else(|_| turn.view.log_range().1, |appended| appended.end);
-    catalogue.tombstones.appended(Arc::clone(&topic), end);
+) -> GatedResponse {
+    let end = result.as_ref().map_or_else(|_| turn.view.log_range().1, |stored| stored.end);
+    catalogue.tombstones.on_appended(Arc::clone(&topic), end);
     if let Err(error) = result {
         let reason = format!(
             "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it again: {error}"
@@ -50,5 +50,5 @@ pub(crate) fn appended(
         tracing::warn!(broker = %turn.identity, reason, "tombstone not stored");
         return Error::Failed { reason }.to_response().into();
     }
-    Answer::changed(ConfigFile::Topics, ok())
+    GatedResponse::after_metadata_change(ConfigFile::Topics, ok())
 }

@@ -12,9 +12,9 @@ use crate::broker::lite;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::handler::tombstone;
 use crate::broker::metadata::topics::TOPICS_MAX;
-use crate::broker::pull::handler::nothing_new;
+use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
-use crate::broker::responses::Answer;
+use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
@@ -35,13 +35,13 @@ use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::metadata::attributes::{alter, parse};
 use crate::broker::metadata::lookup::TOPICS_FULL;
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::requests::body::body;
+use crate::broker::requests::body::decode_body;
 
 /// Queues of one topic; Java takes any number, and loops over all of them in many requests.
 pub const QUEUES_MAX: i32 = 65_536;
 
 /// Topics or groups of one page of 21 and 201 (Java: `splitMetadataSize`); an answer must fit into one frame.
-pub(super) const PAGE_MAX: usize = 2_000;
+pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
 impl Core {
     /// DELETE_TOPIC_IN_BROKER: the topic, its queues, what groups have consumed of it, its statistics. A topic that is not in
@@ -57,36 +57,36 @@ impl Core {
         if name.trim().is_empty() {
             return Err(Error::InvalidParameter { reason: "The specified topic is blank.".to_owned() });
         }
-        check_no_system_topic(&self.catalogue, name)?;
-        self.catalogue.check_open(&self.turn, name)?;
+        check_not_system_topic(&self.metadata, name)?;
+        self.metadata.check_not_being_deleted(&self.turn, name)?;
         lite::handler::admin::delete_parent(self, name, actions);
-        let topics = RetryTopics::of(self).deleting_topic(&name.into());
+        let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (named, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
-        let needs_tombstone = self.leadership.log.member.is_none() && !named.is_empty();
+        let needs_tombstone = self.ha.log.member.is_none() && !named.is_empty();
         remove_topics(self, now, named, actions);
         remove_retry_topics(self, now, retry_topics, actions);
-        if needs_tombstone && let Some(append) = tombstone::append(&mut self.catalogue, &self.turn, Some(to), name) {
+        if needs_tombstone && let Some(append) = tombstone::append(&mut self.metadata, &self.turn, Some(to), name) {
             actions.push(append);
-            return Ok(Outcome::Later);
+            return Ok(Outcome::Deferred);
         }
-        Ok(Answer::changed(ConfigFile::Topics, ok()).into())
+        Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()).into())
     }
 
     /// What there is of a topic besides its place in the table goes.
-    pub(in crate::broker) fn forget_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
         self.consumption.offsets.remove_topic(now, &topic);
-        self.forget_settings(&topic, actions);
+        self.clear_topic_state(&topic, actions);
         actions.push(Action::DeleteTopic { topic });
     }
 
     /// Whatever there is of it but its queues, and what groups have consumed of them.
-    pub(in crate::broker) fn forget_settings(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn clear_topic_state(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
         self.stats.remove_topic(topic);
         self.transactions.reset_counts(topic);
-        self.pops.topic_gone(topic);
+        self.pop.on_topic_deleted(topic);
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
-            actions.push(Action::Reply { to: pull.to, response: nothing_new(&self.turn, &pull) });
+            actions.push(Action::Reply { to: pull.to, response: not_found_response(&self.turn, &pull) });
         }
     }
 }
@@ -94,32 +94,32 @@ impl Core {
 /// Deletes retry topics with their topic or group. Their tombstones delete the queues at the slaves.
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     let needs_tombstone =
-        |topic: &&Arc<str>| core.leadership.log.member.is_none() && core.catalogue.topics.get(topic).is_some();
+        |topic: &&Arc<str>| core.ha.log.member.is_none() && core.metadata.topics.get(topic).is_some();
     let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.catalogue, &core.turn, None, topic)));
+    actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
 }
 
 /// Deletes topics with their queues and offsets.
 fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     for topic in topics {
-        core.catalogue.topics.remove(now, &topic);
+        core.metadata.topics.remove(now, &topic);
         // In a DLedger group its queues and offsets go when that is committed.
-        if core.leadership.log.member.is_none() {
+        if core.ha.log.member.is_none() {
             tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
-            core.forget_topic(now, topic, actions);
+            core.purge_topic(now, topic, actions);
         }
     }
 }
 
 /// UPDATE_AND_CREATE_TOPIC.
-pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
     let header = CreateTopicRequest::decode(&command.ext)?;
     let filter = header.topic_filter_type;
     let topic_filter_type = TopicFilterType::from_name(filter).ok_or_else(|| Error::InvalidParameter {
         reason: format!("topicFilterType is {filter:?}, expected SINGLE_TAG or MULTI_TAG"),
     })?;
-    let wanted = TopicConfig {
+    let requested = TopicConfig {
         attributes: parse(header.attributes.unwrap_or_default())?,
         order: header.order,
         perm: header.perm,
@@ -129,35 +129,35 @@ pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Com
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         write_queue_nums: header.write_queue_nums,
     };
-    let topic = checked_topic(catalogue, turn, wanted)?;
-    room_for_topics(catalogue, [&topic])?;
+    let topic = validate_topic(catalogue, turn, requested)?;
+    check_topic_capacity(catalogue, [&topic])?;
     catalogue.topics.put(turn.time.wall, topic);
-    Ok(Answer::changed(ConfigFile::Topics, ok()))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
 }
 
 /// UPDATE_AND_CREATE_TOPIC_LIST: all of them or none. Java stops with success at the first one that is there already.
-pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
-    let list: TopicConfigList = body(command)?;
+pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+    let list: TopicConfigList = decode_body(command)?;
     let topics: Result<Vec<_>, Error> =
-        list.topic_config_list.into_iter().map(|topic| checked_topic(catalogue, turn, topic)).collect();
+        list.topic_config_list.into_iter().map(|topic| validate_topic(catalogue, turn, topic)).collect();
     let topics = topics?;
-    room_for_topics(catalogue, &topics)?;
+    check_topic_capacity(catalogue, &topics)?;
     for topic in topics {
         catalogue.topics.put(turn.time.wall, topic);
     }
-    Ok(Answer::changed(ConfigFile::Topics, ok()))
+    Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
 }
 
 /// The topic as it will stand in the table; its attributes come as changes (`+name`, `-name`).
-fn checked_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
+fn validate_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
     let name = topic.topic_name.as_str();
     topic_name::check_topic(name).map_err(|error| Error::TopicIllegal { reason: error.to_string() })?;
-    check_no_system_topic(catalogue, name)?;
-    catalogue.check_open(turn, name)?;
-    for (what, queues) in [("readQueueNums", topic.read_queue_nums), ("writeQueueNums", topic.write_queue_nums)] {
+    check_not_system_topic(catalogue, name)?;
+    catalogue.check_not_being_deleted(turn, name)?;
+    for (field, queues) in [("readQueueNums", topic.read_queue_nums), ("writeQueueNums", topic.write_queue_nums)] {
         if !(0..=QUEUES_MAX).contains(&queues) {
             return Err(Error::InvalidParameter {
-                reason: format!("{what} of topic {name} is {queues}, expected 0 to {QUEUES_MAX}"),
+                reason: format!("{field} of topic {name} is {queues}, expected 0 to {QUEUES_MAX}"),
             });
         }
     }
@@ -169,19 +169,19 @@ fn checked_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> 
         let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
         return Err(Error::InvalidParameter { reason });
     }
-    let current = catalogue.topics.get(name).map(|(_, known)| &known.attributes);
+    let current = catalogue.topics.get(name).map(|(_, existing)| &existing.attributes);
     topic.attributes = alter(current, &topic.attributes)?;
     Ok(topic)
 }
 
-fn check_no_system_topic(catalogue: &Catalogue, topic: &str) -> Result<(), Error> {
+fn check_not_system_topic(catalogue: &Catalogue, topic: &str) -> Result<(), Error> {
     if catalogue.is_system_topic(topic) {
         return Err(Error::InvalidParameter { reason: format!("The topic[{topic}] is conflict with system topic.") });
     }
     Ok(())
 }
 
-fn room_for_topics<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &'t TopicConfig>) -> Result<(), Error> {
+fn check_topic_capacity<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &'t TopicConfig>) -> Result<(), Error> {
     let new = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
     if catalogue.topics.len() + new > TOPICS_MAX {
         return Err(TOPICS_FULL);
@@ -193,18 +193,18 @@ fn room_for_topics<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &
 pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
     let header = AllTopicConfigRequest::decode(&command.ext)?;
     let version = *catalogue.topics.version();
-    let topics = catalogue.topics.settled();
-    let known = topics.len();
-    let page = page(version, known, header.data_version, header.topic_seq, header.max_topic_num);
-    let topics = topics.into_iter().skip(page.first).take(page.size);
-    let mut answer = ok_json(&TopicConfigAndMapping {
+    let topics = catalogue.topics.committed();
+    let topic_count = topics.len();
+    let range = requested_page(version, topic_count, header.data_version, header.topic_seq, header.max_topic_num);
+    let topics = topics.into_iter().skip(range.first).take(range.size);
+    let mut response = ok_json(&TopicConfigAndMapping {
         data_version: version,
         topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
         ..TopicConfigAndMapping::default()
     });
-    let total = i32::try_from(known).unwrap_or(i32::MAX);
-    AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut answer.ext);
-    Ok(answer)
+    let total = i32::try_from(topic_count).unwrap_or(i32::MAX);
+    AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut response.ext);
+    Ok(response)
 }
 
 /// GET_TOPIC_CONFIG.
@@ -217,8 +217,8 @@ pub(crate) fn topic_config(catalogue: &Catalogue, command: &Command) -> Result<C
 /// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
 pub(crate) fn system_topic_list(catalogue: &Catalogue) -> Command {
     let fixed = topic_name::system_topics().iter().map(|topic| (*topic).to_owned());
-    let own = catalogue.topics.system().iter().map(ToString::to_string);
-    ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(own).collect() })
+    let broker_specific = catalogue.topics.system().iter().map(ToString::to_string);
+    ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(broker_specific).collect() })
 }
 
 /// QUERY_TOPIC_CONSUME_BY_WHO: groups that subscribe to the topic now or have consumed of it.
@@ -252,7 +252,7 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
 }
 
 /// A part of a table.
-pub(crate) struct Page {
+pub(crate) struct PageRange {
     /// Entries before it.
     pub(crate) first: usize,
     /// Entries of it at most.
@@ -262,21 +262,21 @@ pub(crate) struct Page {
 /// Which part of a table a client asks for: all of it when it does not know pages; from the start again when the table has
 /// changed since its first page (`TopicConfigManager.subTopicConfigTable`). A single last entry comes with the page before
 /// it: Java's client stops one short of the end.
-pub(crate) fn page(
+pub(crate) fn requested_page(
     version: DataVersion,
-    known: usize,
-    asked: Option<&str>,
+    total: usize,
+    client_version: Option<&str>,
     first: Option<i32>,
     size: Option<i32>,
-) -> Page {
-    if asked.is_none() && first.is_none() && size.is_none() {
-        return Page { first: 0, size: usize::MAX };
+) -> PageRange {
+    if client_version.is_none() && first.is_none() && size.is_none() {
+        return PageRange { first: 0, size: usize::MAX };
     }
-    let same = asked
+    let is_same_version = client_version
         .and_then(|text| json::from_java::<DataVersion>(text.as_bytes()).ok())
-        .is_some_and(|asked| asked == version);
-    let first = first.filter(|_| same).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
-    let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_MAX).min(PAGE_MAX);
-    let size = if first + size + 1 == known { size + 1 } else { size };
-    Page { first, size }
+        .is_some_and(|client_version| client_version == version);
+    let first = first.filter(|_| is_same_version).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
+    let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
+    let size = if first + size + 1 == total { size + 1 } else { size };
+    PageRange { first, size }
 }

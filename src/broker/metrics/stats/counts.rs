@@ -40,14 +40,14 @@ pub const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20
 
 /// Mean message sizes of puts, one count per put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sizes {
+pub struct SizeHistogram {
     /// Puts in each bucket of [`SIZE_BOUNDS`] and above, not cumulated.
     pub buckets: [u64; SIZE_BOUNDS.len() + 1],
     /// Sum of the sizes in bytes.
     pub sum: u64,
 }
 
-impl Sizes {
+impl SizeHistogram {
     fn add(&mut self, bytes: u64) {
         self.buckets[SIZE_BOUNDS.partition_point(|bound| *bound < bytes)] += 1;
         self.sum += bytes;
@@ -68,12 +68,12 @@ pub struct KindCounts {
     /// Their bytes.
     pub bytes: u64,
     /// Their sizes.
-    pub sizes: Sizes,
+    pub sizes: SizeHistogram,
 }
 
 impl KindCounts {
     /// Counts one put of `messages` (at least one) with `bytes` in all.
-    pub(super) fn put(&mut self, messages: u64, bytes: u64) {
+    pub(super) fn record_put(&mut self, messages: u64, bytes: u64) {
         self.messages += messages;
         self.bytes += bytes;
         self.sizes.add(bytes / messages.max(1));
@@ -86,19 +86,19 @@ pub struct TopicStats {
     pub(super) put_nums: Series,
     pub(super) put_size: Series,
     pub(super) kinds: [KindCounts; MessageKind::ALL.len()],
-    pub(super) is_shown: bool,
+    pub(super) has_own_series: bool,
 }
 
 impl TopicStats {
     /// Whether it has series of its own in the metrics.
     #[must_use]
-    pub fn is_shown(&self) -> bool {
-        self.is_shown
+    pub fn has_own_series(&self) -> bool {
+        self.has_own_series
     }
 
     /// The puts of one kind.
     #[must_use]
-    pub fn of_kind(&self, kind: MessageKind) -> KindCounts {
+    pub fn counts_for(&self, kind: MessageKind) -> KindCounts {
         self.kinds[kind as usize]
     }
 }
@@ -113,7 +113,7 @@ pub struct GroupTotals {
     /// Messages given back.
     pub sent_back: u64,
     /// Messages that went to the dead letter queue.
-    pub dead: u64,
+    pub dead_lettered: u64,
     /// Checkpoints of popped messages that were written.
     pub checkpoints: u64,
     /// Messages of those that were acknowledged or got another invisible time.
@@ -123,14 +123,14 @@ pub struct GroupTotals {
 }
 
 impl GroupTotals {
-    pub(super) fn add(&mut self, more: &GroupTotals) {
-        self.messages += more.messages;
-        self.bytes += more.bytes;
-        self.sent_back += more.sent_back;
-        self.dead += more.dead;
-        self.checkpoints += more.checkpoints;
-        self.acks += more.acks;
-        self.revived += more.revived;
+    pub(super) fn add(&mut self, delta: &GroupTotals) {
+        self.messages += delta.messages;
+        self.bytes += delta.bytes;
+        self.sent_back += delta.sent_back;
+        self.dead_lettered += delta.dead_lettered;
+        self.checkpoints += delta.checkpoints;
+        self.acks += delta.acks;
+        self.revived += delta.revived;
     }
 }
 
@@ -143,14 +143,14 @@ pub struct GroupStats {
     pub(super) checkpoints: Series,
     pub(super) acks: Series,
     pub(super) totals: GroupTotals,
-    pub(super) is_shown: bool,
+    pub(super) has_own_series: bool,
 }
 
 impl GroupStats {
     /// Whether it has series of its own in the metrics.
     #[must_use]
-    pub fn is_shown(&self) -> bool {
-        self.is_shown
+    pub fn has_own_series(&self) -> bool {
+        self.has_own_series
     }
 
     /// Everything since the start.

@@ -19,8 +19,8 @@ use crate::protocol::ids::Moment;
 use crate::store::Appended;
 
 use crate::broker::offsets::TopicGroup;
-pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, Sizes, TopicStats};
-use series::{Due, HOUR_MILLIS, MINUTES_MILLIS, SECONDS_MILLIS, Series};
+pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
+use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, Series};
 
 /// Names of the series as `mqadmin statsAll` and the dashboard ask for them (Java: `Stats`).
 pub mod name {
@@ -50,14 +50,14 @@ pub mod name {
 
 const MINUTE_MILLIS: i64 = 60_000;
 /// The windows of `putTps` and its like.
-const RATE_MILLIS: [i64; 3] = [10_000, 60_000, 600_000];
+const RATE_WINDOWS_MILLIS: [i64; 3] = [10_000, 60_000, 600_000];
 /// Samples every 10 s that reach back ten minutes.
-const RECENT_MAX: usize = 62;
+const RECENT_SAMPLES_MAX: usize = 62;
 /// Topics that have series of their own in the metrics, first come first served; the others share theirs.
-pub const TOPICS_SHOWN_MAX: usize = 1_000;
+pub const TOPIC_SERIES_MAX: usize = 1_000;
 /// The same of pairs of topic and group.
-pub const PAIRS_SHOWN_MAX: usize = 2_000;
-const FORGET_MILLIS: i64 = 2 * 24 * HOUR_MILLIS;
+pub const PAIR_SERIES_MAX: usize = 2_000;
+const IDLE_EXPIRY_MILLIS: i64 = 2 * 24 * HOUR_MILLIS;
 
 /// Upper bounds of the buckets of `putMessageDistributeTime` in milliseconds, exclusive but for the first; a last bucket is
 /// above them (Java: `StoreStatsService`).
@@ -97,11 +97,11 @@ impl PutLatency {
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
     pub fn quantile(&self, share: f64) -> f64 {
-        let wanted = self.count() as f64 * share;
-        let mut seen = 0.0;
+        let target = self.count() as f64 * share;
+        let mut cumulative = 0.0;
         for (count, bound) in self.buckets.iter().zip(PUT_MILLIS_BOUNDS) {
-            seen += *count as f64;
-            if seen >= wanted {
+            cumulative += *count as f64;
+            if cumulative >= target {
                 return bound.min(self.max_millis) as f64;
             }
         }
@@ -115,8 +115,8 @@ pub struct Stats {
     /// Not in order: every put looks its topic up, and of ten thousand a tree compares fourteen.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     groups: BTreeMap<TopicGroup, GroupStats>,
-    topics_shown: usize,
-    pairs_shown: usize,
+    topic_series: usize,
+    pair_series: usize,
     /// What was stored in topics without series of their own.
     other_topics: [KindCounts; MessageKind::ALL.len()],
     /// The same of pairs of topic and group.
@@ -124,11 +124,11 @@ pub struct Stats {
     /// Messages stored.
     pub put: Series,
     /// Messages handed out.
-    pub got: Series,
+    pub delivered: Series,
     /// Pulls that found messages, and pulls that did not.
-    pub found: Series,
+    pub pulls_found: Series,
     /// Pulls that found nothing.
-    pub missed: Series,
+    pub pulls_missed: Series,
     checkpoints: Series,
     acks: Series,
     /// Sends refused by the store.
@@ -138,11 +138,11 @@ pub struct Stats {
     put_latency: PutLatency,
     put_latency_minute: PutLatency,
     put_latency_last_minute: Option<PutLatency>,
-    minute_began: Option<Moment>,
+    minute_started_at: Option<Moment>,
     /// The last ten minutes, oldest first.
     recent: VecDeque<(Moment, Totals)>,
     /// Totals at the last two midnights, for "today" and "yesterday".
-    mornings: Mornings,
+    daily_totals: DailyTotals,
     sampled_seconds: Option<Moment>,
     sampled_minutes: Option<Moment>,
     sampled_hour: Option<Moment>,
@@ -154,35 +154,35 @@ pub struct Totals {
     /// Messages stored.
     pub put: u64,
     /// Messages handed out.
-    pub got: u64,
+    pub delivered: u64,
     /// Pulls that found messages.
-    pub found: u64,
+    pub pulls_found: u64,
     /// Pulls that found none.
-    pub missed: u64,
+    pub pulls_missed: u64,
 }
 
 /// Totals at midnight (`msgPutTotalYesterdayMorning` and its like).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mornings {
+pub struct DailyTotals {
     /// Messages stored before yesterday's midnight.
     pub put_yesterday: u64,
     /// Messages stored before today's midnight.
     pub put_today: u64,
     /// Messages handed out before yesterday's midnight.
-    pub got_yesterday: u64,
+    pub delivered_yesterday: u64,
     /// Messages handed out before today's midnight.
-    pub got_today: u64,
+    pub delivered_today: u64,
     day: i64,
 }
 
 impl Stats {
     /// Counts a put that is over, by how long the write of its batch took.
-    pub fn put_took(&mut self, took: Duration) {
-        self.put_lasted(i64::try_from(took.as_millis()).unwrap_or(i64::MAX));
+    pub fn record_put_latency(&mut self, elapsed: Duration) {
+        self.record_put_latency_millis(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
     }
 
     /// Counts a put that is over, by milliseconds.
-    pub fn put_lasted(&mut self, millis: i64) {
+    pub fn record_put_latency_millis(&mut self, millis: i64) {
         self.put_latency.add(millis);
         self.put_latency_minute.add(millis);
     }
@@ -204,86 +204,86 @@ impl Stats {
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
-        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic(&mut self.topics_shown));
+        let stats = self.topics.entry(Arc::clone(topic)).or_insert_with(|| new_topic(&mut self.topic_series));
         stats.put_nums.add(now, messages);
         stats.put_size.add(now, bytes);
         let Some(kind) = kind else { return };
-        stats.kinds[kind as usize].put(messages, bytes);
-        if !stats.is_shown {
-            self.other_topics[kind as usize].put(messages, bytes);
+        stats.kinds[kind as usize].record_put(messages, bytes);
+        if !stats.has_own_series {
+            self.other_topics[kind as usize].record_put(messages, bytes);
         }
     }
 
     /// The same for what an append has stored.
-    pub fn appended(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
+    pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
         self.put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
     }
 
     /// Counts messages that were handed out.
-    pub fn handed_out(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, messages: u64, bytes: u64) {
-        let counts = self.count(topic, group, &GroupTotals { messages, bytes, ..GroupTotals::default() });
+    pub fn record_delivery(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, messages: u64, bytes: u64) {
+        let counts = self.add_group_totals(topic, group, &GroupTotals { messages, bytes, ..GroupTotals::default() });
         counts.get_nums.add(now, messages);
         counts.get_size.add(now, bytes);
     }
 
     /// Counts a message that a consumer gave back, to be tried again or, when it is `dead`, for the dead letter queue.
-    pub fn given_back(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, dead: bool) {
-        let more = GroupTotals { sent_back: 1, dead: u64::from(dead), ..GroupTotals::default() };
-        self.count(topic, group, &more).send_back.add(now, 1);
+    pub fn record_send_back(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, is_dead_letter: bool) {
+        let delta = GroupTotals { sent_back: 1, dead_lettered: u64::from(is_dead_letter), ..GroupTotals::default() };
+        self.add_group_totals(topic, group, &delta).send_back.add(now, 1);
     }
 
     /// Counts a message that a consumer itself sent to the dead letter queue.
-    pub fn buried(&mut self, topic: &Arc<str>, group: &Arc<str>) {
-        self.count(topic, group, &GroupTotals { dead: 1, ..GroupTotals::default() });
+    pub fn record_dead_letter(&mut self, topic: &Arc<str>, group: &Arc<str>) {
+        self.add_group_totals(topic, group, &GroupTotals { dead_lettered: 1, ..GroupTotals::default() });
     }
 
     /// Counts a checkpoint of popped messages.
-    pub fn checkpointed(&mut self, now: Moment, pair: &TopicGroup) {
-        self.count(&pair.topic, &pair.group, &GroupTotals { checkpoints: 1, ..GroupTotals::default() })
+    pub fn record_checkpoint(&mut self, now: Moment, pair: &TopicGroup) {
+        self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { checkpoints: 1, ..GroupTotals::default() })
             .checkpoints
             .add(now, 1);
         self.checkpoints.add(now, 1);
     }
 
     /// Counts popped messages that were acknowledged.
-    pub fn acknowledged(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
-        self.count(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() }).acks.add(now, acks);
+    pub fn record_acks(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
+        self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() }).acks.add(now, acks);
         self.acks.add(now, acks);
     }
 
     /// Counts a popped message that went to its retry topic.
-    pub fn revived(&mut self, pair: &TopicGroup) {
-        self.count(&pair.topic, &pair.group, &GroupTotals { revived: 1, ..GroupTotals::default() });
+    pub fn record_revive(&mut self, pair: &TopicGroup) {
+        self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { revived: 1, ..GroupTotals::default() });
     }
 
-    fn count(&mut self, topic: &Arc<str>, group: &Arc<str>, more: &GroupTotals) -> &mut GroupStats {
+    fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pairs_shown));
-        counts.totals.add(more);
-        if !counts.is_shown {
-            self.other_pairs.add(more);
+        let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pair_series));
+        counts.totals.add(delta);
+        if !counts.has_own_series {
+            self.other_pairs.add(delta);
         }
         counts
     }
 
     /// A topic that is probably used has series from now on, if there is a place, so that its first messages are seen as a growth from 0.
-    pub fn expect_topic(&mut self, topic: &Arc<str>, is_probable: impl FnOnce() -> bool) {
-        if self.topics_shown < TOPICS_SHOWN_MAX && !self.topics.contains_key(topic) && is_probable() {
-            self.topics.insert(Arc::clone(topic), new_topic(&mut self.topics_shown));
+    pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
+        if self.topic_series < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
+            self.topics.insert(Arc::clone(topic), new_topic(&mut self.topic_series));
         }
     }
 
     /// The same of a topic and a group that consumes it.
-    pub fn expect_pair(&mut self, pair: &TopicGroup, is_probable: impl FnOnce() -> bool) {
-        if self.pairs_shown < PAIRS_SHOWN_MAX && !self.groups.contains_key(pair) && is_probable() {
-            self.groups.insert(pair.clone(), new_pair(&mut self.pairs_shown));
+    pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
+        if self.pair_series < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
+            self.groups.insert(pair.clone(), new_pair(&mut self.pair_series));
         }
     }
 
     /// Topics and pairs without series of their own.
     #[must_use]
-    pub fn left_out(&self) -> usize {
-        self.topics.len() + self.groups.len() - self.topics_shown - self.pairs_shown
+    pub fn aggregated_series(&self) -> usize {
+        self.topics.len() + self.groups.len() - self.topic_series - self.pair_series
     }
 
     /// What was stored in topics without series of their own, by [`MessageKind`].
@@ -329,7 +329,7 @@ impl Stats {
             name::GROUP_GET_SIZE => group().map(|stats| &stats.get_size),
             name::SNDBCK_PUT_NUMS => group().map(|stats| &stats.send_back),
             name::BROKER_PUT_NUMS => return Some(&self.put),
-            name::BROKER_GET_NUMS => return Some(&self.got),
+            name::BROKER_GET_NUMS => return Some(&self.delivered),
             name::GROUP_CK_NUMS => group().map(|stats| &stats.checkpoints),
             name::GROUP_ACK_NUMS => group().map(|stats| &stats.acks),
             name::BROKER_CK_NUMS => Some(&self.checkpoints),
@@ -343,59 +343,59 @@ impl Stats {
     pub fn remove_topic(&mut self, topic: &str) {
         self.topics.remove(topic);
         self.groups.retain(|key, _| &*key.topic != topic);
-        self.count_shown();
+        self.recount_series();
     }
 
     /// Forgets a deleted group.
     pub fn remove_group(&mut self, group: &str) {
         self.groups.retain(|key, _| &*key.group != group);
-        self.count_shown();
+        self.recount_series();
     }
 
     /// Some were forgotten: as many new ones may have series of their own.
-    fn count_shown(&mut self) {
-        self.topics_shown = self.topics.values().filter(|stats| stats.is_shown).count();
-        self.pairs_shown = self.groups.values().filter(|stats| stats.is_shown).count();
+    fn recount_series(&mut self) {
+        self.topic_series = self.topics.values().filter(|stats| stats.has_own_series).count();
+        self.pair_series = self.groups.values().filter(|stats| stats.has_own_series).count();
     }
 
     /// Totals at the last midnights.
     #[must_use]
-    pub fn mornings(&self) -> Mornings {
-        self.mornings
+    pub fn daily_totals(&self) -> DailyTotals {
+        self.daily_totals
     }
 
     /// Per second over the last 10 s, 60 s and 600 s, or over what there is of them.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "rates for people")]
-    pub fn rates(&self, now: Moment, of: impl Fn(&Totals) -> u64) -> [f64; 3] {
-        let current = of(&self.totals());
-        RATE_MILLIS.map(|window| {
+    pub fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
+        let current = counter(&self.totals());
+        RATE_WINDOWS_MILLIS.map(|window| {
             let start = self.recent.iter().rfind(|(at, _)| now.since(*at) >= window).or(self.recent.front());
             let Some((at, then)) = start else { return 0.0 };
             let millis = now.since(*at);
-            if millis <= 0 { 0.0 } else { (current - of(then)) as f64 * 1000.0 / millis as f64 }
+            if millis <= 0 { 0.0 } else { (current - counter(then)) as f64 * 1000.0 / millis as f64 }
         })
     }
 
     fn totals(&self) -> Totals {
-        Totals { put: self.put.total(), got: self.got.total(), found: self.found.total(), missed: self.missed.total() }
+        Totals { put: self.put.total(), delivered: self.delivered.total(), pulls_found: self.pulls_found.total(), pulls_missed: self.pulls_missed.total() }
     }
 
     /// When the next sample is due.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        self.sampled_seconds.map_or_else(Moment::default, |last| last.plus(SECONDS_MILLIS))
+        self.sampled_seconds.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
     }
 
-    /// Takes the samples that are due; `day` is the number of the local day. `is_there` says whether a topic still exists, or a group's progress
+    /// Takes the samples that are due; `day` is the number of the local day. `has_occurred` says whether a topic still exists, or a group's progress
     /// in it.
-    pub fn upkeep(&mut self, now: Moment, day: i64, is_there: impl Fn(&str, Option<&TopicGroup>) -> bool) {
+    pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         self.roll_day(day);
-        let is_over = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);
-        let due = Due {
-            seconds: is_over(self.sampled_seconds, SECONDS_MILLIS),
-            minutes: is_over(self.sampled_minutes, MINUTES_MILLIS),
-            hour: is_over(self.sampled_hour, HOUR_MILLIS),
+        let has_elapsed = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);
+        let due = DueWindows {
+            seconds: has_elapsed(self.sampled_seconds, MINUTE_WINDOW_SAMPLE_MILLIS),
+            minutes: has_elapsed(self.sampled_minutes, HOUR_WINDOW_SAMPLE_MILLIS),
+            hour: has_elapsed(self.sampled_hour, HOUR_MILLIS),
         };
         if !due.seconds {
             return;
@@ -403,7 +403,7 @@ impl Stats {
         self.sampled_seconds = Some(now);
         self.roll_minute(now);
         self.recent.push_back((now, self.totals()));
-        if self.recent.len() > RECENT_MAX {
+        if self.recent.len() > RECENT_SAMPLES_MAX {
             self.recent.pop_front();
         }
         if due.minutes {
@@ -411,72 +411,72 @@ impl Stats {
         }
         if due.hour {
             self.sampled_hour = Some(now);
-            self.forget(now, is_there);
+            self.expire_idle(now, exists);
         }
         let per_topic = self.topics.values_mut().flat_map(|stats| [&mut stats.put_nums, &mut stats.put_size]);
         let per_group = self.groups.values_mut().flat_map(GroupStats::series);
         let totals =
-            [&mut self.put, &mut self.got, &mut self.found, &mut self.missed, &mut self.checkpoints, &mut self.acks];
+            [&mut self.put, &mut self.delivered, &mut self.pulls_found, &mut self.pulls_missed, &mut self.checkpoints, &mut self.acks];
         for series in per_topic.chain(per_group).chain(totals) {
             series.sample(now, &due);
         }
     }
 
     /// Whatever is gone goes; of what is only idle the totals stay.
-    fn forget(&mut self, now: Moment, is_there: impl Fn(&str, Option<&TopicGroup>) -> bool) {
-        let is_idle = |series: &Series| !series.is_used() || now.since(series.touched()) >= FORGET_MILLIS;
+    fn expire_idle(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
+        let is_idle = |series: &Series| !series.is_used() || now.since(series.last_updated()) >= IDLE_EXPIRY_MILLIS;
         self.topics.retain(|topic, stats| {
             let idle = is_idle(&stats.put_nums);
             if idle {
                 (stats.put_nums, stats.put_size) = Default::default();
             }
-            !idle || is_there(topic, None)
+            !idle || exists(topic, None)
         });
         self.groups.retain(|pair, stats| {
             let idle = stats.series().iter().all(|series| is_idle(series));
             if idle {
                 stats.series().into_iter().for_each(|series| *series = Series::default());
             }
-            !idle || is_there(&pair.topic, Some(pair))
+            !idle || exists(&pair.topic, Some(pair))
         });
-        self.count_shown();
+        self.recount_series();
     }
 
     fn roll_minute(&mut self, now: Moment) {
-        let began = *self.minute_began.get_or_insert(now);
+        let began = *self.minute_started_at.get_or_insert(now);
         if now.since(began) >= MINUTE_MILLIS {
-            self.minute_began = Some(now);
+            self.minute_started_at = Some(now);
             self.put_latency_last_minute = Some(std::mem::take(&mut self.put_latency_minute));
         }
     }
 
     fn roll_day(&mut self, day: i64) {
-        if self.mornings.day == 0 {
-            self.mornings.day = day;
-        } else if self.mornings.day != day {
-            self.mornings = Mornings {
-                put_yesterday: self.mornings.put_today,
+        if self.daily_totals.day == 0 {
+            self.daily_totals.day = day;
+        } else if self.daily_totals.day != day {
+            self.daily_totals = DailyTotals {
+                put_yesterday: self.daily_totals.put_today,
                 put_today: self.put.total(),
-                got_yesterday: self.mornings.got_today,
-                got_today: self.got.total(),
+                delivered_yesterday: self.daily_totals.delivered_today,
+                delivered_today: self.delivered.total(),
                 day,
             };
         }
     }
 }
 
-fn new_topic(shown: &mut usize) -> Box<TopicStats> {
-    Box::new(TopicStats { is_shown: has_room(shown, TOPICS_SHOWN_MAX), ..TopicStats::default() })
+fn new_topic(series_count: &mut usize) -> Box<TopicStats> {
+    Box::new(TopicStats { has_own_series: try_take_slot(series_count, TOPIC_SERIES_MAX), ..TopicStats::default() })
 }
 
-fn new_pair(shown: &mut usize) -> GroupStats {
-    GroupStats { is_shown: has_room(shown, PAIRS_SHOWN_MAX), ..GroupStats::default() }
+fn new_pair(series_count: &mut usize) -> GroupStats {
+    GroupStats { has_own_series: try_take_slot(series_count, PAIR_SERIES_MAX), ..GroupStats::default() }
 }
 
 /// Takes a place, if there is one.
-fn has_room(taken: &mut usize, places: usize) -> bool {
-    let is_free = *taken < places;
-    *taken += usize::from(is_free);
+fn try_take_slot(used: &mut usize, limit: usize) -> bool {
+    let is_free = *used < limit;
+    *used += usize::from(is_free);
     is_free
 }
 
@@ -489,18 +489,18 @@ mod tests {
         stats.put(Moment(at), &topic.into(), Some(MessageKind::Normal), messages, messages);
     }
 
-    fn upkeep(stats: &mut Stats, at: i64, day: i64) {
-        stats.upkeep(Moment(at), day, |_, _| false);
+    fn run_maintenance(stats: &mut Stats, at: i64, day: i64) {
+        stats.run_maintenance(Moment(at), day, |_, _| false);
     }
 
     #[test]
     fn a_window_is_newest_minus_oldest() {
         let mut stats = Stats::default();
         put(&mut stats, 10_000_000, "t", 50);
-        upkeep(&mut stats, 10_000_000, 1);
+        run_maintenance(&mut stats, 10_000_000, 1);
         for second in 1..=7 {
             put(&mut stats, 10_000_000, "t", 10);
-            upkeep(&mut stats, 10_000_000 + second * 10_000, 1);
+            run_maintenance(&mut stats, 10_000_000 + second * 10_000, 1);
         }
         let read = stats.find(name::TOPIC_PUT_NUMS, "t").unwrap().read();
         let expect = BrokerStatsItem { sum: 60, tps: 1.0, avgpt: 10.0 };
@@ -510,49 +510,49 @@ mod tests {
     }
 
     #[test]
-    fn puts_are_shown_by_the_minute() {
+    fn put_latency_is_reported_per_minute() {
         let mut stats = Stats::default();
-        upkeep(&mut stats, 10_000_000, 1);
-        stats.put_took(Duration::from_micros(12_900));
+        run_maintenance(&mut stats, 10_000_000, 1);
+        stats.record_put_latency(Duration::from_micros(12_900));
         let counts =
             |stats: &Stats| (stats.put_latency_last_minute().buckets[2], stats.put_latency_last_minute().sum_millis);
         assert_eq!(counts(&stats), (1, 12), "the first minute is not over");
-        upkeep(&mut stats, 10_060_000, 1);
-        stats.put_took(Duration::from_millis(30));
+        run_maintenance(&mut stats, 10_060_000, 1);
+        stats.record_put_latency(Duration::from_millis(30));
         assert_eq!(counts(&stats), (1, 12));
-        upkeep(&mut stats, 10_120_000, 1);
+        run_maintenance(&mut stats, 10_120_000, 1);
         assert_eq!(counts(&stats), (1, 30));
-        upkeep(&mut stats, 10_180_000, 1);
+        run_maintenance(&mut stats, 10_180_000, 1);
         assert_eq!(counts(&stats), (0, 0));
         assert_eq!((stats.put_latency().count(), stats.put_latency().max_millis), (2, 30));
     }
 
     #[test]
-    fn midnight_moves_the_totals() {
+    fn daily_totals_roll_over_at_midnight() {
         let mut stats = Stats::default();
-        upkeep(&mut stats, 0, 10);
+        run_maintenance(&mut stats, 0, 10);
         stats.put.add(Moment(1), 5);
-        upkeep(&mut stats, 2, 11);
+        run_maintenance(&mut stats, 2, 11);
         stats.put.add(Moment(3), 2);
-        upkeep(&mut stats, 4, 12);
-        let mornings = stats.mornings();
-        assert_eq!((mornings.put_yesterday, mornings.put_today), (5, 7));
+        run_maintenance(&mut stats, 4, 12);
+        let daily_totals = stats.daily_totals();
+        assert_eq!((daily_totals.put_yesterday, daily_totals.put_today), (5, 7));
     }
 
     #[test]
-    fn so_many_topics_have_series_of_their_own() {
+    fn topics_beyond_the_series_limit_are_aggregated() {
         let mut stats = Stats::default();
-        for number in 0..=TOPICS_SHOWN_MAX {
+        for number in 0..=TOPIC_SERIES_MAX {
             put(&mut stats, 1, &format!("t{number}"), 1);
         }
         let hidden = |stats: &Stats| -> Vec<String> {
-            stats.topics().filter(|(_, stats)| !stats.is_shown()).map(|(topic, _)| topic.to_string()).collect()
+            stats.topics().filter(|(_, stats)| !stats.has_own_series()).map(|(topic, _)| topic.to_string()).collect()
         };
         let others = |stats: &Stats| stats.other_topics()[0].messages;
-        assert_eq!((hidden(&stats), others(&stats)), (vec![format!("t{TOPICS_SHOWN_MAX}")], 1));
+        assert_eq!((hidden(&stats), others(&stats)), (vec![format!("t{TOPIC_SERIES_MAX}")], 1));
         stats.remove_topic("t0");
         put(&mut stats, 2, "new", 1);
-        assert_eq!(hidden(&stats), [format!("t{TOPICS_SHOWN_MAX}")], "those that are counted stay where they are");
+        assert_eq!(hidden(&stats), [format!("t{TOPIC_SERIES_MAX}")], "those that are counted stay where they are");
         put(&mut stats, 2, "newer", 1);
         assert_eq!((hidden(&stats).len(), others(&stats)), (2, 2));
         stats.remove_topic("newer");
@@ -560,28 +560,28 @@ mod tests {
     }
 
     #[test]
-    fn pairs_without_a_place_are_counted_together_and_never_less() {
+    fn aggregated_pair_totals_never_decrease() {
         let (mut stats, topic) = (Stats::default(), Arc::<str>::from("t"));
         let group = |number: usize| Arc::<str>::from(format!("g{number}"));
-        for number in 0..PAIRS_SHOWN_MAX + 2 {
-            stats.handed_out(Moment(1), &topic, &group(number), 3, 30);
+        for number in 0..PAIR_SERIES_MAX + 2 {
+            stats.record_delivery(Moment(1), &topic, &group(number), 3, 30);
         }
-        stats.given_back(Moment(1), &topic, &group(PAIRS_SHOWN_MAX), true);
-        let others = GroupTotals { messages: 6, bytes: 60, sent_back: 1, dead: 1, ..GroupTotals::default() };
+        stats.record_send_back(Moment(1), &topic, &group(PAIR_SERIES_MAX), true);
+        let others = GroupTotals { messages: 6, bytes: 60, sent_back: 1, dead_lettered: 1, ..GroupTotals::default() };
         assert_eq!(stats.other_pairs(), others);
-        stats.remove_group(&group(PAIRS_SHOWN_MAX));
+        stats.remove_group(&group(PAIR_SERIES_MAX));
         assert_eq!(stats.other_pairs(), others);
     }
 
     #[test]
-    fn what_nobody_uses_is_forgotten_but_for_the_totals_of_what_is_there() {
+    fn idle_stats_expire_but_existing_topics_keep_their_totals() {
         let mut stats = Stats::default();
         put(&mut stats, 1, "t", 1);
         put(&mut stats, 1, "gone", 1);
-        stats.upkeep(Moment(FORGET_MILLIS + 2), 1, |topic, _| topic == "t");
+        stats.run_maintenance(Moment(IDLE_EXPIRY_MILLIS + 2), 1, |topic, _| topic == "t");
         assert_eq!(stats.topics().map(|(topic, _)| &**topic).collect::<Vec<_>>(), ["t"]);
         assert!(stats.find(name::TOPIC_PUT_NUMS, "t").is_none());
-        put(&mut stats, FORGET_MILLIS + 3, "t", 1);
-        assert_eq!(stats.topic("t").unwrap().of_kind(MessageKind::Normal).messages, 2);
+        put(&mut stats, IDLE_EXPIRY_MILLIS + 3, "t", 1);
+        assert_eq!(stats.topic("t").unwrap().counts_for(MessageKind::Normal).messages, 2);
     }
 }

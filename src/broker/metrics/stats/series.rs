@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use crate::protocol::body::stats::{BrokerStatsData, BrokerStatsItem};
 use crate::protocol::ids::Moment;
 
-pub(super) const SECONDS_MILLIS: i64 = 10_000;
-pub(super) const MINUTES_MILLIS: i64 = 600_000;
+pub(super) const MINUTE_WINDOW_SAMPLE_MILLIS: i64 = 10_000;
+pub(super) const HOUR_WINDOW_SAMPLE_MILLIS: i64 = 600_000;
 pub(super) const HOUR_MILLIS: i64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Window {
 pub struct Series {
     value: u64,
     times: u64,
-    touched: Moment,
+    last_updated: Moment,
     /// Apart, so that the counts of a topic, which every send changes, lie side by side. None of what was never counted.
     windows: Option<Box<Windows>>,
 }
@@ -73,7 +73,7 @@ impl Series {
     pub fn add(&mut self, now: Moment, value: u64) {
         self.value += value;
         self.times += 1;
-        self.touched = now;
+        self.last_updated = now;
     }
 
     /// All that was ever counted.
@@ -88,8 +88,8 @@ impl Series {
     }
 
     /// When something was counted last.
-    pub(super) fn touched(&self) -> Moment {
-        self.touched
+    pub(super) fn last_updated(&self) -> Moment {
+        self.last_updated
     }
 
     /// The three windows.
@@ -100,17 +100,17 @@ impl Series {
         BrokerStatsData { stats_minute: minute.read(), stats_hour: hour.read(), stats_day: day.read() }
     }
 
-    pub(super) fn sample(&mut self, now: Moment, due: &Due) {
+    pub(super) fn sample(&mut self, now: Moment, due: &DueWindows) {
         if !self.is_used() {
             return;
         }
         let sample = Sample { at: now, value: self.value, times: self.times };
         let windows = self.windows.get_or_insert_default();
         if due.seconds {
-            windows.minute.sample(sample, SECONDS_MILLIS, 7);
+            windows.minute.sample(sample, MINUTE_WINDOW_SAMPLE_MILLIS, 7);
         }
         if due.minutes {
-            windows.hour.sample(sample, MINUTES_MILLIS, 7);
+            windows.hour.sample(sample, HOUR_WINDOW_SAMPLE_MILLIS, 7);
         }
         if due.hour {
             windows.day.sample(sample, HOUR_MILLIS, 25);
@@ -119,7 +119,7 @@ impl Series {
 }
 
 /// Which windows get a sample now.
-pub(super) struct Due {
+pub(super) struct DueWindows {
     pub(super) seconds: bool,
     pub(super) minutes: bool,
     pub(super) hour: bool,

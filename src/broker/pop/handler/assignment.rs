@@ -14,8 +14,8 @@ use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop::request_modes::MODES_MAX;
-use crate::broker::requests::body::body;
-use crate::broker::responses::Answer;
+use crate::broker::requests::body::decode_body;
+use crate::broker::responses::GatedResponse;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::assignment::{
     MessageQueueAssignment, MessageRequestMode, QueryAssignmentRequest, QueryAssignmentResponse, SetMessageRequestMode,
@@ -34,24 +34,24 @@ const QUEUES_MAX: usize = 1 << 16;
 
 /// A client's share of a topic, whichever queues that has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct ClientAssignment {
     /// The topic.
     pub topic: String,
     mode: MessageRequestMode,
-    rule: Rule,
+    rule: AllocationRule,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rule {
+enum AllocationRule {
     /// It keeps what it has.
-    Unknown,
-    Nothing,
+    KeepCurrent,
+    NoQueues,
     EveryQueue,
     EveryBroker,
     /// The queues of member `place` of `members`, and those of so many `neighbours` behind it.
-    Part {
+    Subset {
         strategy: Strategy,
-        place: usize,
+        member_index: usize,
         members: usize,
         neighbours: usize,
     },
@@ -60,27 +60,27 @@ enum Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Strategy {
     /// AVG: a run of queues each, the longer runs first.
-    Runs,
+    Average,
     /// AVG_BY_CIRCLE: as cards are dealt.
-    Circle,
+    AverageByCircle,
 }
 
 impl Strategy {
     /// The member that gets queue `index` of `queues`.
     fn owner(self, index: usize, queues: usize, members: usize) -> usize {
-        let (short, longer) = (queues / members, queues % members);
+        let (per_member, remainder) = (queues / members, queues % members);
         match self {
-            Strategy::Circle => index % members,
-            Strategy::Runs if index < longer * (short + 1) => index / (short + 1),
-            Strategy::Runs => (index - longer) / short,
+            Strategy::AverageByCircle => index % members,
+            Strategy::Average if index < remainder * (per_member + 1) => index / (per_member + 1),
+            Strategy::Average => (index - remainder) / per_member,
         }
     }
 }
 
-impl Share {
+impl ClientAssignment {
     /// The answer. Without a route the client keeps what it has.
     #[must_use]
-    pub fn answer(&self, route: Option<&TopicRouteData>) -> Command {
+    pub fn to_response(&self, route: Option<&TopicRouteData>) -> Command {
         let assign = |(broker, queue_id): (&str, i32)| MessageQueueAssignment {
             attachments: BTreeMap::new(),
             message_queue: MessageQueue { broker_name: broker.to_owned(), queue_id, topic: self.topic.clone() },
@@ -88,28 +88,28 @@ impl Share {
         };
         let queues = route.and_then(|route| self.rule.select(readable_queues(route)));
         ok_json(&QueryAssignmentResponse {
-            message_queue_assignments: queues.map(|own| own.into_iter().map(assign).collect()),
+            message_queue_assignments: queues.map(|assigned| assigned.into_iter().map(assign).collect()),
         })
     }
 }
 
-impl Rule {
+impl AllocationRule {
     fn select(self, mut queues: Vec<(&str, i32)>) -> Option<Vec<(&str, i32)>> {
         let count = queues.len();
         Some(match self {
-            Rule::Unknown => return None,
-            Rule::Nothing => Vec::new(),
-            Rule::EveryQueue => queues,
-            Rule::EveryBroker => {
+            AllocationRule::KeepCurrent => return None,
+            AllocationRule::NoQueues => Vec::new(),
+            AllocationRule::EveryQueue => queues,
+            AllocationRule::EveryBroker => {
                 queues.dedup_by_key(|(broker, _)| *broker);
                 queues.into_iter().map(|(broker, _)| (broker, ALL_QUEUES)).collect()
             }
             // Nobody who pops is left without a queue.
-            Rule::Part { place, members, neighbours: 1.., .. } if members > count => {
-                vec![queues[place.checked_rem(count)?]]
+            AllocationRule::Subset { member_index, members, neighbours: 1.., .. } if members > count => {
+                vec![queues[member_index.checked_rem(count)?]]
             }
-            Rule::Part { strategy, place, members, neighbours } => {
-                let is_own = |index| (strategy.owner(index, count, members) + members - place) % members <= neighbours;
+            AllocationRule::Subset { strategy, member_index, members, neighbours } => {
+                let is_own = |index| (strategy.owner(index, count, members) + members - member_index) % members <= neighbours;
                 (0..count).filter(|index| is_own(*index)).map(|index| queues[index]).collect()
             }
         })
@@ -126,49 +126,49 @@ fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
 }
 
 /// QUERY_ASSIGNMENT.
-pub(crate) fn share(
+pub(crate) fn query_assignment(
     clients: &Clients,
     consumption: &Consumption,
     turn: &Turn,
     command: &Command,
-) -> Result<Share, Error> {
-    let (asked, options): (QueryAssignmentRequest, _) = (body(command)?, &turn.config.pop);
-    let (mode, sharing) = match consumption.modes.get(&asked.topic, &asked.consumer_group) {
-        Some(set) => (set.mode, set.pop_share_queue_num),
-        None if options.is_default_mode && !topic_name::is_retry(&asked.topic) => {
+) -> Result<ClientAssignment, Error> {
+    let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &turn.config.pop);
+    let (mode, share_queue_num) = match consumption.request_modes.get(&query.topic, &query.consumer_group) {
+        Some(configured) => (configured.mode, configured.pop_share_queue_num),
+        None if options.is_default_mode && !topic_name::is_retry(&query.topic) => {
             (MessageRequestMode::Pop, options.default_sharing)
         }
         None => (MessageRequestMode::Pull, 0),
     };
-    let rule = match asked.message_model == MessageModel::Broadcasting || !options.balances_load {
-        true => Rule::EveryQueue,
+    let rule = match query.message_model == MessageModel::Broadcasting || !options.balances_load {
+        true => AllocationRule::EveryQueue,
         false => {
-            part(clients, &asked, (mode == MessageRequestMode::Pop).then(|| usize::try_from(sharing).unwrap_or(0)))
+            subset_rule(clients, &query, (mode == MessageRequestMode::Pop).then(|| usize::try_from(share_queue_num).unwrap_or(0)))
         }
     };
-    Ok(Share { topic: asked.topic, mode, rule })
+    Ok(ClientAssignment { topic: query.topic, mode, rule })
 }
 
 /// `sharing` is none for a client that pulls.
-fn part(clients: &Clients, asked: &QueryAssignmentRequest, sharing: Option<usize>) -> Rule {
-    let strategy = match &*asked.strategy_name {
-        "AVG" => Strategy::Runs,
-        "AVG_BY_CIRCLE" => Strategy::Circle,
-        _ => return Rule::Unknown,
+fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
+    let strategy = match &*query.strategy_name {
+        "AVG" => Strategy::Average,
+        "AVG_BY_CIRCLE" => Strategy::AverageByCircle,
+        _ => return AllocationRule::KeepCurrent,
     };
-    let Some(group) = clients.consumers.get(&asked.consumer_group) else { return Rule::Unknown };
+    let Some(group) = clients.consumers.get(&query.consumer_group) else { return AllocationRule::KeepCurrent };
     let mut ids: Vec<&str> = group.members.values().map(|member| &*member.client_id).collect();
     ids.sort();
     ids.dedup();
-    if sharing.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= ids.len()) {
-        return Rule::EveryBroker;
+    if share_queue_num.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= ids.len()) {
+        return AllocationRule::EveryBroker;
     }
-    let place = ids.iter().position(|id| *id == asked.client_id);
-    place.map_or(Rule::Nothing, |place| Rule::Part {
+    let member_index = ids.iter().position(|id| *id == query.client_id);
+    member_index.map_or(AllocationRule::NoQueues, |member_index| AllocationRule::Subset {
         strategy,
-        place,
+        member_index,
         members: ids.len(),
-        neighbours: sharing.unwrap_or(0),
+        neighbours: share_queue_num.unwrap_or(0),
     })
 }
 
@@ -178,17 +178,17 @@ pub(crate) fn set_mode(
     consumption: &mut Consumption,
     turn: &Turn,
     command: &Command,
-) -> Result<Answer, Error> {
-    let mode: SetMessageRequestMode = body(command)?;
+) -> Result<GatedResponse, Error> {
+    let mode: SetMessageRequestMode = decode_body(command)?;
     if topic_name::is_retry(&mode.topic) {
         return Err(Error::ConfigForbidden {
             reason: format!("{} is a retry topic, which is always pulled", mode.topic),
         });
     }
     catalogue.topic(&mode.topic)?;
-    catalogue.group_in_use(turn, &mode.consumer_group)?;
-    match consumption.modes.set(mode) {
-        true => Ok(Answer::changed(ConfigFile::RequestModes, ok())),
+    catalogue.require_group(turn, &mode.consumer_group)?;
+    match consumption.request_modes.set(mode) {
+        true => Ok(GatedResponse::after_metadata_change(ConfigFile::RequestModes, ok())),
         false => Err(Error::TableFull { what: "consume modes", limit: MODES_MAX }),
     }
 }
@@ -201,36 +201,36 @@ mod tests {
     use crate::protocol::codes::request;
 
     /// The queues of each of so many members, among five queues of two brokers.
-    fn shares(members: u64, strategy: &str, sharing: Option<i32>) -> Vec<String> {
+    fn assignments(members: u64, strategy: &str, share_queue_num: Option<i32>) -> Vec<String> {
         let mut bench = Bench::new();
         bench.create_topic("t");
         (1..=members).for_each(|connection| drop(bench.beat(connection, "g", &["t"])));
-        if let Some(sharing) = sharing {
-            let mode = format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{sharing},"topic":"t"}}"#);
+        if let Some(share_queue_num) = share_queue_num {
+            let mode = format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{share_queue_num},"topic":"t"}}"#);
             assert_eq!(bench.ask(request::SET_MESSAGE_REQUEST_MODE, &[], &mode).code, 0);
             assert!(bench.written.contains(&ConfigFile::RequestModes));
         }
-        let share = |member| {
-            let asked = format!(
+        let assignment = |member| {
+            let query = format!(
                 r#"{{"clientId":"client-{member}","consumerGroup":"g","strategyName":"{strategy}","topic":"t"}}"#
             );
-            bench.send(command(request::QUERY_ASSIGNMENT, &[], asked));
-            let Some(Action::Assign { share, .. }) = bench.outside.pop() else { panic!("no route is asked for") };
-            let queues = share.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
+            bench.send(command(request::QUERY_ASSIGNMENT, &[], query));
+            let Some(Action::QueryAssignment { assignment, .. }) = bench.outside.pop() else { panic!("no route is asked for") };
+            let queues = assignment.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
             queues
-                .map_or("as before".to_owned(), |own| own.iter().map(|(broker, id)| format!("{broker}{id}")).collect())
+                .map_or("as before".to_owned(), |assigned| assigned.iter().map(|(broker, id)| format!("{broker}{id}")).collect())
         };
-        (1..=members).map(share).collect()
+        (1..=members).map(assignment).collect()
     }
 
     #[test]
-    fn queues_are_shared_out() {
-        assert_eq!(shares(3, "AVG", None), ["a0a1", "a2b0", "b1"]);
-        assert_eq!(shares(3, "AVG_BY_CIRCLE", None), ["a0b0", "a1b1", "a2"]);
-        assert_eq!(shares(6, "AVG", None), ["a0", "a1", "a2", "b0", "b1", ""]);
-        assert_eq!(shares(1, "MACHINE_ROOM", None), ["as before"]);
-        assert_eq!(shares(2, "AVG", Some(0)), ["a-1b-1"; 2]);
-        assert_eq!(shares(3, "AVG", Some(1)), ["a0a1a2b0", "a2b0b1", "a0a1b1"]);
-        assert_eq!(shares(6, "AVG", Some(1)), ["a0", "a1", "a2", "b0", "b1", "a0"]);
+    fn queues_are_allocated_by_strategy_and_share_queue_num() {
+        assert_eq!(assignments(3, "AVG", None), ["a0a1", "a2b0", "b1"]);
+        assert_eq!(assignments(3, "AVG_BY_CIRCLE", None), ["a0b0", "a1b1", "a2"]);
+        assert_eq!(assignments(6, "AVG", None), ["a0", "a1", "a2", "b0", "b1", ""]);
+        assert_eq!(assignments(1, "MACHINE_ROOM", None), ["as before"]);
+        assert_eq!(assignments(2, "AVG", Some(0)), ["a-1b-1"; 2]);
+        assert_eq!(assignments(3, "AVG", Some(1)), ["a0a1a2b0", "a2b0b1", "a0a1b1"]);
+        assert_eq!(assignments(6, "AVG", Some(1)), ["a0", "a1", "a2", "b0", "b1", "a0"]);
     }
 }

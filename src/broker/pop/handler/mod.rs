@@ -8,186 +8,186 @@ use super::PopEffect;
 use super::revive_log_reader::ReviveLog;
 use super::service::RETRY_MILLIS;
 use super::service::not_loaded;
-use super::{Context, Early, Pops, Progress, Scanned, What, Written};
+use super::{Context, DeferredRequest, PopState, BrokerProgress, PopScanResult, AppendPurpose, PopAppendTag};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::ha::dledger::handler::metadata::write_changes;
-use crate::broker::responses::waiters::Goal;
-use crate::broker::responses::{After, Answer};
+use crate::broker::ha::dledger::handler::metadata::append_metadata_changes;
+use crate::broker::responses::waiters::Durability;
+use crate::broker::responses::{ResponseGate, GatedResponse};
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Appended;
 
 /// A request waits so long for the log to be read, less than clients wait for the answer.
-const EARLY_MILLIS: i64 = 1_500;
+const DEFERRED_TIMEOUT_MILLIS: i64 = 1_500;
 
 /// Requests that may wait for that.
-const EARLY_MAX: usize = 10_000;
+const DEFERRED_REQUESTS_MAX: usize = 10_000;
 
-fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Pops, Context<'a>) {
-    let Core { pops, turn, catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
+fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
+    let Core { pop: pops, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
     (pops, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
 /// Takes a request of POP; its answer comes with the upkeep, or later.
-pub fn request(
+pub fn handle_request(
     core: &mut Core,
     to: RequestId,
     client: &Client,
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    if !core.leadership.begins_deliveries(&core.turn) {
-        return Err(Error::SlaveDoesNotPop { broker: core.turn.identity.name.clone() });
+    if !core.ha.may_start_deliveries(&core.turn) {
+        return Err(Error::PopOnSlave { broker: core.turn.identity.name.clone() });
     }
-    let (pops, mut cx) = split(core, actions);
-    match &mut pops.tenure {
-        Some(tenure) if tenure.is_loaded => {
-            tenure.is_handed_over = false;
-            tenure.request(to, client, command, &mut cx)
+    let (pops, mut cx) = split_core(core, actions);
+    match &mut pops.service {
+        Some(service) if service.is_loaded => {
+            service.is_handed_over = false;
+            service.handle_request(to, client, command, &mut cx)
         }
-        _ if pops.early.len() >= EARLY_MAX => Err(not_loaded()),
+        _ if pops.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded()),
         _ => {
-            let until = cx.turn.time.steady.plus(EARLY_MILLIS);
-            pops.early.push_back(Early { to, client: client.clone(), command: std::mem::take(command), until });
+            let until = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
+            pops.deferred_requests.push_back(DeferredRequest { to, client: client.clone(), command: std::mem::take(command), deadline: until });
             Ok(())
         }
     }
 }
 
 /// A scan has ended.
-pub fn scanned(core: &mut Core, scanned: Scanned, actions: &mut Vec<Action>) {
-    let (pops, mut cx) = split(core, actions);
-    if let Some(tenure) = pops.tenure_numbered(scanned.tenure) {
-        tenure.scanned(scanned.found, &mut cx);
+pub fn scanned(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action>) {
+    let (pops, mut cx) = split_core(core, actions);
+    if let Some(service) = pops.service_by_id(scanned.service_id) {
+        service.on_scan_result(scanned.output, &mut cx);
     }
 }
 
 /// Does what follows from the requests and scans of a turn, and from the time.
-pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
-    let (delivers, before) = (core.leadership.delivers(&core.turn), actions.len());
-    let (pops, mut cx) = split(core, actions);
-    pops.follow_role(delivers, &mut cx);
-    if let Some(tenure) = &mut pops.tenure {
-        tenure.read_log(&mut cx);
-        if let Some(content) = pops.order_file.take_if(|_| tenure.is_loaded) {
-            tenure.take_over_ordered(&content, &cx);
+pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
+    let (delivers, first_new_action) = (core.ha.is_delivering(&core.turn), actions.len());
+    let (pops, mut cx) = split_core(core, actions);
+    pops.apply_role(delivers, &mut cx);
+    if let Some(service) = &mut pops.service {
+        service.read_log(&mut cx);
+        if let Some(content) = pops.order_file.take_if(|_| service.is_loaded) {
+            service.import_order_info(&content, &cx);
         }
-        if tenure.is_loaded && !pops.handed.is_empty() {
-            std::mem::take(&mut pops.handed).into_values().flatten().for_each(|record| tenure.inherit(record, &mut cx));
+        if service.is_loaded && !pops.handovers.is_empty() {
+            std::mem::take(&mut pops.handovers).into_values().flatten().for_each(|record| service.apply_handover_record(record, &mut cx));
         }
     }
-    pops.serve_early(&mut cx);
-    if pops.tenure.as_ref().is_none_or(|tenure| !tenure.is_loaded || tenure.is_idle() && pops.notices.is_empty()) {
+    pops.serve_deferred(&mut cx);
+    if pops.service.as_ref().is_none_or(|service| !service.is_loaded || service.is_idle() && pops.admin_changes.is_empty()) {
         return;
     }
     let progress = progress(core);
-    let (Pops { tenure: Some(tenure), notices, .. }, mut cx) = split(core, actions) else { return };
-    tenure.upkeep(notices, progress, &mut cx);
+    let (PopState { service: Some(service), admin_changes: notices, .. }, mut cx) = split_core(core, actions) else { return };
+    service.run_maintenance(notices, progress, &mut cx);
     // An ack that comes twice writes nothing, and promises as much as the first one.
-    let (answers, is_safe) = (std::mem::take(&mut tenure.journal.answers), tenure.journal.end <= progress.reached);
+    let (responses, is_safe) = (std::mem::take(&mut service.journal.responses), service.journal.end <= progress.acknowledged_end);
     let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
-    answer(core, answers, end, actions);
-    write_changes(&mut core.catalogue, &core.leadership, &core.turn, core.turn.time.wall, before, actions);
+    respond(core, responses, end, actions);
+    append_metadata_changes(&mut core.metadata, &core.ha, &core.turn, core.turn.time.wall, first_new_action, actions);
 }
 
 /// An append has ended.
-pub fn appended(core: &mut Core, written: Written, result: Result<Appended, Error>, actions: &mut Vec<Action>) {
-    let (pops, mut cx) = split(core, actions);
-    match (written.what, pops.tenure_numbered(written.tenure), result) {
-        (What::Record { queue, answers }, Some(tenure), Ok(appended)) => {
+pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, Error>, actions: &mut Vec<Action>) {
+    let (pops, mut cx) = split_core(core, actions);
+    match (tag.purpose, pops.service_by_id(tag.service_id), result) {
+        (AppendPurpose::Record { queue, responses }, Some(service), Ok(appended_at)) => {
             if let Some(queue) = queue {
-                tenure.log.appended(queue, appended.queue_offset);
+                service.revive_log.on_appended(queue, appended_at.queue_offset);
             }
-            tenure.journal.appended(appended.end, &answers);
-            answer(core, answers, appended.end, actions);
+            service.journal.on_appended(appended_at.end, &responses);
+            respond(core, responses, appended_at.end, actions);
         }
-        (What::Record { answers, .. }, tenure, result) => {
+        (AppendPurpose::Record { responses, .. }, service, result) => {
             let error = result.err().unwrap_or_else(not_loaded);
-            if tenure.is_some() {
+            if service.is_some() {
                 tracing::warn!(broker = %cx.turn.identity, %error, "pops and acks not written; goes on with what the log has");
-                pops.end_tenure(cx.turn, cx.effects);
+                pops.stop_service(cx.turn, cx.effects);
                 pops.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
             }
-            actions.extend(answers.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
+            actions.extend(responses.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
         }
-        (What::Retry { id, lease, topic }, Some(tenure), result) => tenure.retried(id, lease, &topic, result, &mut cx),
-        (What::Kept { id, lease }, Some(tenure), result) => tenure.kept(id, lease, result, &cx),
-        (What::Retry { .. } | What::Kept { .. }, None, _) => {}
+        (AppendPurpose::RetryCopy { id, lease, topic }, Some(service), result) => service.on_retry_appended(id, lease, &topic, result, &mut cx),
+        (AppendPurpose::KeptCopy { id, lease }, Some(service), result) => service.on_kept_copy_appended(id, lease, result, &cx),
+        (AppendPurpose::RetryCopy { .. } | AppendPurpose::KeptCopy { .. }, None, _) => {}
     }
 }
 
 /// The oldest place of the log that messages in flight need.
-pub fn needed_from(core: &Core) -> Option<PhysicalOffset> {
-    let Some(tenure) = core.pops.tenure.as_ref().filter(|tenure| tenure.is_loaded) else {
+pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
+    let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
         // A master copies forward for those who follow it. Anybody else may be the next to serve, and does not know yet what it needs.
-        let may_serve = core.leadership.delivers(&core.turn) || core.leadership.replicas.following.is_none();
+        let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.following.is_none();
         let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unread()).then_some(PhysicalOffset(0));
     };
-    let in_flight = tenure.leases.checkpoints().values().map(|checkpoint| checkpoint.physical());
-    in_flight.chain(tenure.commits.needed_from()).min()
+    let in_flight = service.leases.checkpoints().values().map(|checkpoint| checkpoint.min_physical_offset());
+    in_flight.chain(service.commits.retention_pin()).min()
 }
 
-fn answer(core: &mut Core, answers: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
-    if !answers.is_empty() {
+fn respond(core: &mut Core, responses: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
+    if !responses.is_empty() {
         let goal = goal(core);
-        answer_when(core, answers, (goal, end), actions);
+        respond_when(core, responses, (goal, end), actions);
     }
 }
 
 /// Answers when the log has reached `goal` up to `end`.
-fn answer_when(
+fn respond_when(
     core: &mut Core,
-    answers: Vec<(RequestId, Command)>,
-    (goal, end): (Goal, PhysicalOffset),
+    responses: Vec<(RequestId, Command)>,
+    (goal, end): (Durability, PhysicalOffset),
     actions: &mut Vec<Action>,
 ) {
-    let after = if reached(core, goal) >= end { After::Nothing } else { After::Noted { goal, end } };
-    for (to, response) in answers {
-        if matches!(after, After::Noted { .. }) && !response.body.is_empty() {
+    let after = if reached(core, goal) >= end { ResponseGate::Immediate } else { ResponseGate::BestEffort { durability: goal, end } };
+    for (to, response) in responses {
+        if matches!(after, ResponseGate::BestEffort { .. }) && !response.body.is_empty() {
             actions.push(Action::ChargeResponse { to, bytes: response.body.len() });
         }
-        core.answer(to, Answer { response, after }, actions);
+        core.respond(to, GatedResponse { response, gate: after }, actions);
     }
 }
 
 /// What a producer waits for. But consumers go on while slaves are away or far behind.
-fn goal(core: &Core) -> Goal {
-    let alone = Goal { flush: core.turn.waits_for_flush(), ..Goal::default() };
+fn goal(core: &Core) -> Durability {
+    let local_only = Durability { flush: core.turn.waits_for_flush(), ..Durability::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
-    let is_near = |held: PhysicalOffset| held.0 > 0 && core.turn.view.log_range().1 - held < gap_max;
-    core.leadership
-        .goal(&core.turn, true)
+    let is_within_gap = |replicated_end: PhysicalOffset| replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max;
+    core.ha
+        .durability_goal(&core.turn, true)
         .ok()
-        .filter(|goal| is_near(core.leadership.held_by(goal.replicas)))
-        .unwrap_or(alone)
+        .filter(|goal| is_within_gap(core.ha.replicated_offset(goal.replicas)))
+        .unwrap_or(local_only)
 }
 
 /// Up to where the log is as safe as that.
-fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
+fn reached(core: &Core, goal: Durability) -> PhysicalOffset {
     let view = &core.turn.view;
-    let held = core.leadership.held_by(goal.replicas);
+    let replicated_end = core.ha.replicated_offset(goal.replicas);
     [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
         .into_iter()
         .flatten()
-        .fold(held, Ord::min)
+        .fold(replicated_end, Ord::min)
 }
 
-fn progress(core: &Core) -> Progress {
+fn progress(core: &Core) -> BrokerProgress {
     let (view, reached) = (&core.turn.view, reached(core, goal(core)));
-    Progress {
-        safe: if core.turn.is_slave() {
+    BrokerProgress {
+        durable_end: if core.turn.is_slave() {
             PhysicalOffset(i64::MAX)
         } else {
-            core.leadership.safe_end(&core.turn).min(reached)
+            core.ha.safe_end_offset(&core.turn).min(reached)
         },
-        reached,
-        has_waiters: !core.answers.waiters.is_empty(),
-        timers_fired: view.timers_delivered_until().min(core.turn.time.wall),
+        acknowledged_end: reached,
+        has_waiters: !core.responses.waiters.is_empty(),
+        timers_fired_until: view.timers_delivered_until().min(core.turn.time.wall),
     }
 }
 
@@ -196,7 +196,7 @@ impl From<PopEffect> for Action {
         match effect {
             PopEffect::Reply { to, response } => Action::Reply { to, response },
             PopEffect::Scan(scan) => Action::Scan(scan),
-            PopEffect::Append { messages, written } => Action::Append { messages, then: AfterAppend::Pop(written) },
+            PopEffect::Append { messages, tag } => Action::Append { messages, then: AfterAppend::Pop(tag) },
         }
     }
 }

@@ -11,13 +11,13 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset}
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupQueue {
     /// The topic that holds the messages, and the group.
-    pub pair: TopicGroup,
+    pub topic_group: TopicGroup,
     /// The queue.
     pub id: QueueId,
 }
 
 /// A place in the revive topic.
-pub type RevivePlace = (QueueId, QueueOffset);
+pub type RevivePosition = (QueueId, QueueOffset);
 
 /// Names a checkpoint as long as the table is in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,20 +29,20 @@ pub struct Lease {
     /// Its place in its queue.
     pub offset: QueueOffset,
     /// When this delivery began. Every handle from then on is valid for it; older ones are of deliveries that are over.
-    pub since: Millis,
+    pub delivered_at: Millis,
     /// How often it was given out again from its place.
-    pub repeats: i32,
+    pub redeliveries: i32,
     /// It lies here in the log, or later.
-    pub physical: PhysicalOffset,
+    pub physical_offset: PhysicalOffset,
     /// Who reads the revive topic from this place on learns of it; none when the log does not know of it.
-    pub anchor: Option<RevivePlace>,
+    pub revive_position: Option<RevivePosition>,
     /// Its place in the topic of kept messages, once retention has wanted its file.
-    pub copy: Option<QueueOffset>,
+    pub kept_offset: Option<QueueOffset>,
 }
 
 /// What handles and records name a checkpoint by.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct CheckpointKey {
     /// Where it began when it was made.
     pub start: QueueOffset,
     /// Since when its messages are invisible.
@@ -57,7 +57,7 @@ pub struct Stamp {
     pub queue: GroupQueue,
 }
 
-impl Stamp {
+impl CheckpointKey {
     /// When its messages come again.
     #[must_use]
     pub fn visible_at(&self) -> Millis {
@@ -66,7 +66,7 @@ impl Stamp {
 
     /// Milliseconds until then: no more than were asked for, whatever the clock of its writer said.
     #[must_use]
-    pub fn left(&self, now: Millis) -> i64 {
+    pub fn remaining_millis(&self, now: Millis) -> i64 {
         self.visible_at().since(now).min(self.invisible_time)
     }
 }
@@ -75,7 +75,7 @@ impl Stamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// For their acks, until then.
-    Hidden(Moment),
+    Invisible(Moment),
     /// To be copied to the retry topic.
     Expired,
     /// For the next pop, in their place.
@@ -86,7 +86,7 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Its name.
-    pub stamp: Stamp,
+    pub key: CheckpointKey,
     /// In the order of their offsets.
     pub leases: SmallVec<[Lease; 1]>,
     /// What they wait for.
@@ -96,26 +96,26 @@ pub struct Checkpoint {
     /// Its ordered message was acknowledged, but an earlier one was not yet.
     pub is_ack_deferred: bool,
     /// `attemptId` of the pop.
-    pub attempt: Option<Arc<str>>,
+    pub attempt_id: Option<Arc<str>>,
     /// Of one that was read from the log: a Java broker's acks for it may be in timers until then.
-    pub acks_until: Option<Millis>,
+    pub acks_due_by: Option<Millis>,
     /// The committed offset stays before its messages: they are ordered, or the log does not know of them.
-    pub pins: bool,
+    pub pins_offset: bool,
 }
 
 impl Checkpoint {
     /// One whose invisible time begins now.
     #[must_use]
-    pub fn new(stamp: Stamp, leases: SmallVec<[Lease; 1]>, now: Moment) -> Checkpoint {
+    pub fn new(key: CheckpointKey, leases: SmallVec<[Lease; 1]>, now: Moment) -> Checkpoint {
         Checkpoint {
-            phase: Phase::Hidden(now.plus(stamp.invisible_time)),
-            pins: stamp.is_ordered,
-            stamp,
+            phase: Phase::Invisible(now.plus(key.invisible_time)),
+            pins_offset: key.is_ordered,
+            key,
             leases,
             is_suspended: false,
             is_ack_deferred: false,
-            attempt: None,
-            acks_until: None,
+            attempt_id: None,
+            acks_due_by: None,
         }
     }
 
@@ -133,18 +133,18 @@ impl Checkpoint {
     }
 
     /// Those of its leases; as a rule they have the same one.
-    pub(super) fn anchors(&self) -> impl Iterator<Item = RevivePlace> {
-        self.leases.chunk_by(|one, next| one.anchor == next.anchor).filter_map(|same| same[0].anchor)
+    pub(super) fn revive_positions(&self) -> impl Iterator<Item = RevivePosition> {
+        self.leases.chunk_by(|one, next| one.revive_position == next.revive_position).filter_map(|same| same[0].revive_position)
     }
 
     /// Its record is about to be written, here or later in its queue of the revive topic.
-    pub fn anchor(&mut self, at: QueueOffset) {
-        self.leases.iter_mut().for_each(|lease| lease.anchor = Some((self.stamp.revive_queue, at)));
+    pub fn set_revive_position(&mut self, at: QueueOffset) {
+        self.leases.iter_mut().for_each(|lease| lease.revive_position = Some((self.key.revive_queue, at)));
     }
 
     /// From where on it needs the log.
     #[must_use]
-    pub fn physical(&self) -> PhysicalOffset {
-        self.leases.iter().map(|lease| lease.physical).min().unwrap_or_default()
+    pub fn min_physical_offset(&self) -> PhysicalOffset {
+        self.leases.iter().map(|lease| lease.physical_offset).min().unwrap_or_default()
     }
 }

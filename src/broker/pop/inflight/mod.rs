@@ -22,5 +22,5 @@ pub mod order_info;
 pub mod records;
 mod table;
 
-pub use checkpoint::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
-pub use table::{Cursor, Leases};
+pub use checkpoint::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePosition, CheckpointKey};
+pub use table::{Cursor, LeaseTable};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
 
-use super::{Checkpoint, GroupQueue, Lease, Leases, Phase, Stamp};
+use super::{Checkpoint, GroupQueue, Lease, LeaseTable, Phase, CheckpointKey};
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Now, QueueId, QueueOffset};
 use crate::protocol::json;
@@ -46,9 +46,9 @@ struct OrderInfo {
 /// When it is not such JSON.
 pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
     let file: OrderFile = json::from_java(content)?;
-    let queues = file.table.iter().flat_map(|(pair, queues)| queues.iter().map(move |(id, info)| (pair, id, info)));
-    let read = queues.filter_map(|(pair, id, info)| {
-        let queue = GroupQueue { pair: TopicGroup::from_file(pair)?, id: QueueId(id.parse().ok()?) };
+    let queues = file.table.iter().flat_map(|(topic_group, queues)| queues.iter().map(move |(id, info)| (topic_group, id, info)));
+    let read = queues.filter_map(|(topic_group, id, info)| {
+        let queue = GroupQueue { topic_group: TopicGroup::from_file(topic_group)?, id: QueueId(id.parse().ok()?) };
         let (first, distances) = info.offsets.split_first()?;
         let offsets = [0].iter().chain(distances).map(|distance| QueueOffset(first.saturating_add(*distance)));
         let batch = offsets.take(BATCH_MAX).enumerate().map(|(index, offset)| {
@@ -61,9 +61,9 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
 }
 
 fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
-    let (pop_time, key) = (Millis(info.pop_time), offset.to_string());
-    let invisible_time = info.visible_at.get(&key).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));
-    let stamp = Stamp {
+    let (pop_time, offset_text) = (Millis(info.pop_time), offset.to_string());
+    let invisible_time = info.visible_at.get(&offset_text).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));
+    let key = CheckpointKey {
         start: offset,
         pop_time,
         invisible_time,
@@ -72,36 +72,36 @@ fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: No
         queue: queue.clone(),
     };
     let lease =
-        Lease { offset, since: pop_time, repeats: info.repeats.get(&key).copied().unwrap_or(0), ..Lease::default() };
+        Lease { offset, delivered_at: pop_time, redeliveries: info.repeats.get(&offset_text).copied().unwrap_or(0), ..Lease::default() };
     Checkpoint {
-        phase: Phase::Hidden(now.steady.plus(stamp.left(now.wall).max(0))),
-        attempt: info.attempt.as_deref().map(Into::into),
-        ..Checkpoint::new(stamp, smallvec![lease], now.steady)
+        phase: Phase::Invisible(now.steady.plus(key.remaining_millis(now.wall).max(0))),
+        attempt_id: info.attempt.as_deref().map(Into::into),
+        ..Checkpoint::new(key, smallvec![lease], now.steady)
     }
 }
 
 /// The file's content.
 #[must_use]
-pub fn write(leases: &Leases, now: Millis) -> Vec<u8> {
+pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     let mut file = OrderFile::default();
     for (queue, cursor) in leases.cursors() {
         let pinned = cursor.pinned().filter_map(|offset| leases.find(queue, offset));
-        let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.stamp.is_ordered).peekable();
-        let Some(&(_, Checkpoint { stamp, attempt, .. }, first)) = ordered.peek() else { continue };
+        let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.key.is_ordered).peekable();
+        let Some(&(_, Checkpoint { key, attempt_id, .. }, first)) = ordered.peek() else { continue };
         let mut info = OrderInfo {
-            attempt: attempt.as_deref().map(str::to_owned),
-            invisible_time: stamp.invisible_time,
+            attempt: attempt_id.as_deref().map(str::to_owned),
+            invisible_time: key.invisible_time,
             last_use: now.0,
-            pop_time: first.since.0,
+            pop_time: first.delivered_at.0,
             ..OrderInfo::default()
         };
-        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.since == first.since).take(BATCH_MAX) {
+        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.delivered_at == first.delivered_at).take(BATCH_MAX) {
             info.acked_bits |= i64::from(checkpoint.is_ack_deferred) << info.offsets.len();
             info.offsets.push(if lease == first { first.offset.0 } else { lease.offset - first.offset });
-            info.repeats.insert(lease.offset.to_string(), lease.repeats);
-            info.visible_at.insert(lease.offset.to_string(), checkpoint.stamp.visible_at().0);
+            info.repeats.insert(lease.offset.to_string(), lease.redeliveries);
+            info.visible_at.insert(lease.offset.to_string(), checkpoint.key.visible_at().0);
         }
-        file.table.entry(queue.pair.to_string()).or_default().insert(queue.id.to_string(), info);
+        file.table.entry(queue.topic_group.to_string()).or_default().insert(queue.id.to_string(), info);
     }
     json::to_java(&file)
 }

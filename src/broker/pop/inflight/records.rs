@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Checkpoint, GroupQueue, Lease, Phase, Stamp};
+use super::{Checkpoint, GroupQueue, Lease, Phase, CheckpointKey};
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::body::pop::{CheckpointExtras, ReviveBody};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId, QueueOffset};
@@ -30,19 +30,19 @@ mod tag {
 }
 
 /// A checkpoint with a longer invisible time has a twin in a timer.
-const LONG_MILLIS: i64 = 120_000;
+const LONG_INVISIBLE_MILLIS: i64 = 120_000;
 
 /// The timer of a checkpoint fires so long before those of its acks (Java: `ackTimeInterval`).
 pub const ACK_DELAY_MILLIS: i64 = 1_000;
 
 /// Whether a checkpoint and its acks go through timers too.
 #[must_use]
-pub fn is_long(stamp: &Stamp) -> bool {
-    !stamp.is_ordered && stamp.invisible_time > LONG_MILLIS
+pub fn has_long_invisible_time(key: &CheckpointKey) -> bool {
+    !key.is_ordered && key.invisible_time > LONG_INVISIBLE_MILLIS
 }
 
 /// Makes the records of one broker at one time. Those for timers have their time in `TIMER_DELIVER_MS`.
-pub struct Writer<'a> {
+pub struct RecordBuilder<'a> {
     /// The revive topic.
     pub topic: &'a Arc<str>,
     /// Part of a checkpoint's key.
@@ -55,92 +55,92 @@ pub struct Writer<'a> {
     pub has_timers: bool,
 }
 
-impl Writer<'_> {
+impl RecordBuilder<'_> {
     /// A checkpoint with the leases that it has now, of a group that goes on at `next`.
     #[must_use]
     pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
-        let Checkpoint { stamp, leases, .. } = checkpoint;
+        let Checkpoint { key, leases, .. } = checkpoint;
         let extras = CheckpointExtras {
-            attempt: checkpoint.attempt.as_deref().map(Cow::Borrowed),
-            copies: unless_all(leases, None, |lease| lease.copy.map(|copy| copy.0)),
+            attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
+            copies: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
             deferred: checkpoint.is_ack_deferred,
             next: next.0,
-            physical: checkpoint.physical().0,
-            repeats: unless_all(leases, 0, |lease| lease.repeats),
-            since: unless_all(leases, stamp.pop_time.0, |lease| lease.since.0),
+            physical: checkpoint.min_physical_offset().0,
+            repeats: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
+            since: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
-        let is_far = self.has_timers && is_long(stamp) && stamp.visible_at().since(self.now) > LONG_MILLIS;
-        let tag = match stamp.is_ordered {
+        let is_due_much_later = self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
+        let tag = match key.is_ordered {
             true => tag::ORDERED_CHECKPOINT,
-            false if is_far => tag::LONG_CHECKPOINT,
+            false if is_due_much_later => tag::LONG_CHECKPOINT,
             false => tag::CHECKPOINT,
         };
         let body = ReviveBody { extras: Some(extras), ..self.checkpoint_body(checkpoint) };
-        self.message(stamp.revive_queue, tag, &body, self.now)
+        self.message(key.revive_queue, tag, &body, self.now)
     }
 
     /// A checkpoint as Java writes it, for a timer.
     #[must_use]
     pub fn timed_checkpoint(&self, checkpoint: &Checkpoint) -> NewMessage {
-        let at = checkpoint.stamp.visible_at().plus(-ACK_DELAY_MILLIS);
-        self.message(checkpoint.stamp.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), at)
+        let at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
+        self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), at)
     }
 
     /// These leases of a checkpoint have ended.
     #[must_use]
-    pub fn ack(&self, stamp: &Stamp, offsets: &[QueueOffset]) -> NewMessage {
-        self.ack_at(stamp, offsets, self.now)
+    pub fn ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
+        self.ack_at(key, offsets, self.now)
     }
 
     /// Stands right before the copy of a message for the retry topic, whose ack follows it: a log may end between those two.
     #[must_use]
-    pub fn revival(&self, stamp: &Stamp, offset: QueueOffset) -> NewMessage {
-        let body = ReviveBody { acked: Some(offset.0), ..self.key_of(stamp) };
-        self.message(stamp.revive_queue, tag::REVIVAL, &body, self.now)
+    pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
+        let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };
+        self.message(key.revive_queue, tag::REVIVAL, &body, self.now)
     }
 
     /// An ack for a timer, which fires after that of the checkpoint however late that one is.
     #[must_use]
-    pub fn timed_ack(&self, stamp: &Stamp, offsets: &[QueueOffset]) -> NewMessage {
-        self.ack_at(stamp, offsets, stamp.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
+    pub fn timed_ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
+        self.ack_at(key, offsets, key.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
     }
 
     /// Where earlier checkpoints say that the group goes on does not count any more.
     #[must_use]
     pub fn reset(&self, revive_queue: QueueId, queue: &GroupQueue) -> NewMessage {
-        self.message(revive_queue, tag::RESET, &self.body_of(queue), self.now)
+        self.message(revive_queue, tag::RESET, &self.queue_body(queue), self.now)
     }
 
-    fn ack_at(&self, stamp: &Stamp, offsets: &[QueueOffset], at: Millis) -> NewMessage {
+    fn ack_at(&self, key: &CheckpointKey, offsets: &[QueueOffset], at: Millis) -> NewMessage {
         let (tag, acked, all_acked) = match offsets {
             [only] => (tag::ACK, only.0, Vec::new()),
             _ => (tag::BATCH_ACK, -1, offsets.iter().map(|offset| offset.0).collect()),
         };
-        self.message(stamp.revive_queue, tag, &ReviveBody { acked: Some(acked), all_acked, ..self.key_of(stamp) }, at)
+        self.message(key.revive_queue, tag, &ReviveBody { acked: Some(acked), all_acked, ..self.key_body(key) }, at)
     }
 
     fn checkpoint_body<'b>(&'b self, checkpoint: &'b Checkpoint) -> ReviveBody<'b> {
-        let Checkpoint { stamp, leases, .. } = checkpoint;
+        let Checkpoint { key, leases, .. } = checkpoint;
         ReviveBody {
             acked_bits: Some(0),
-            distances: leases.iter().map(|lease| lease.offset - stamp.start).collect(),
-            invisible_time: Some(stamp.invisible_time),
+            distances: leases.iter().map(|lease| lease.offset - key.start).collect(),
+            invisible_time: Some(key.invisible_time),
             messages: Some(leases.len()),
             suspended: Some(checkpoint.is_suspended),
-            ..self.key_of(stamp)
+            ..self.key_body(key)
         }
     }
 
-    fn key_of<'b>(&'b self, stamp: &'b Stamp) -> ReviveBody<'b> {
-        ReviveBody { pop_time: stamp.pop_time.0, start: stamp.start.0, ..self.body_of(&stamp.queue) }
+    fn key_body<'b>(&'b self, key: &'b CheckpointKey) -> ReviveBody<'b> {
+        ReviveBody { pop_time: key.pop_time.0, start: key.start.0, ..self.queue_body(&key.queue) }
     }
 
-    fn body_of<'b>(&'b self, queue: &'b GroupQueue) -> ReviveBody<'b> {
+    fn queue_body<'b>(&'b self, queue: &'b GroupQueue) -> ReviveBody<'b> {
         ReviveBody {
             broker_name: Cow::Borrowed(self.broker_name),
-            group: Cow::Borrowed(&queue.pair.group),
+            group: Cow::Borrowed(&queue.topic_group.group),
             queue: queue.id.0,
-            topic: Cow::Borrowed(&queue.pair.topic),
+            topic: Cow::Borrowed(&queue.topic_group.topic),
             ..ReviveBody::default()
         }
     }
@@ -168,13 +168,13 @@ impl Writer<'_> {
 }
 
 /// A value of each lease; none when all are the usual one.
-fn unless_all<T: PartialEq>(leases: &[Lease], usual: T, value: impl Fn(&Lease) -> T) -> Vec<T> {
-    if leases.iter().all(|lease| value(lease) == usual) { Vec::new() } else { leases.iter().map(value).collect() }
+fn values_unless_all_default<T: PartialEq>(leases: &[Lease], default: T, value: impl Fn(&Lease) -> T) -> Vec<T> {
+    if leases.iter().all(|lease| value(lease) == default) { Vec::new() } else { leases.iter().map(value).collect() }
 }
 
 /// What a record says.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum ReviveRecord {
     /// Messages are in flight.
     Checkpoint {
         /// Which.
@@ -191,15 +191,15 @@ pub enum Record {
         /// Which.
         offsets: Vec<QueueOffset>,
     },
-    /// See [`Writer::revival`]: this ack holds if the next record of the log is the copy.
-    Revival(Box<Record>),
-    /// See [`Writer::reset`].
+    /// See [`RecordBuilder::revive_marker`]: this ack holds if the next record of the log is the copy.
+    ReviveMarker(Box<ReviveRecord>),
+    /// See [`RecordBuilder::reset`].
     Reset(GroupQueue),
 }
 
 /// Why a record of the revive topic is passed over.
 #[derive(Debug, thiserror::Error)]
-pub enum Unusable {
+pub enum ReviveRecordError {
     /// Its body.
     #[error(transparent)]
     Body(#[from] JsonError),
@@ -211,29 +211,29 @@ pub enum Unusable {
     OtherBroker(String),
 }
 
-impl Record {
+impl ReviveRecord {
     /// Reads a record of the broker `broker_name`.
     ///
     /// # Errors
-    /// [`Unusable`].
-    pub fn read(record: &RecordView<'_>, broker_name: &str, now: Now) -> Result<Record, Unusable> {
+    /// [`ReviveRecordError`].
+    pub fn read(record: &RecordView<'_>, broker_name: &str, now: Now) -> Result<ReviveRecord, ReviveRecordError> {
         let body: ReviveBody<'_> = json::from_java(record.body)?;
         if !body.broker_name.is_empty() && body.broker_name != broker_name {
-            return Err(Unusable::OtherBroker(body.broker_name.into_owned()));
+            return Err(ReviveRecordError::OtherBroker(body.broker_name.into_owned()));
         }
-        let pair = TopicGroup { topic: (*body.topic).into(), group: (*body.group).into() };
-        let (queue, pop_time) = (GroupQueue { pair, id: QueueId(body.queue) }, Millis(body.pop_time));
+        let topic_group = TopicGroup { topic: (*body.topic).into(), group: (*body.group).into() };
+        let (queue, pop_time) = (GroupQueue { topic_group, id: QueueId(body.queue) }, Millis(body.pop_time));
         match record.property(key::TAGS).unwrap_or_default() {
-            tag::RESET => Ok(Record::Reset(queue)),
+            tag::RESET => Ok(ReviveRecord::Reset(queue)),
             tag @ (tag::ACK | tag::REVIVAL) => {
-                let ack = Record::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
-                Ok(if tag == tag::ACK { ack } else { Record::Revival(Box::new(ack)) })
+                let ack = ReviveRecord::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
+                Ok(if tag == tag::ACK { ack } else { ReviveRecord::ReviveMarker(Box::new(ack)) })
             }
             tag::BATCH_ACK => {
-                Ok(Record::Ack { queue, pop_time, offsets: body.all_acked.into_iter().map(QueueOffset).collect() })
+                Ok(ReviveRecord::Ack { queue, pop_time, offsets: body.all_acked.into_iter().map(QueueOffset).collect() })
             }
             tag @ (tag::CHECKPOINT | tag::LONG_CHECKPOINT | tag::ORDERED_CHECKPOINT) => {
-                let stamp = Stamp {
+                let key = CheckpointKey {
                     start: QueueOffset(body.start.max(0)),
                     pop_time,
                     invisible_time: body.invisible_time.unwrap_or(0).max(0),
@@ -242,38 +242,38 @@ impl Record {
                     queue,
                 };
                 let next = body.extras.as_ref().map(|extras| QueueOffset(extras.next.max(0)));
-                Ok(Record::Checkpoint { checkpoint: Box::new(checkpoint_of(stamp, body, record, now)), next })
+                Ok(ReviveRecord::Checkpoint { checkpoint: Box::new(parse_checkpoint(key, body, record, now)), next })
             }
-            _ => Err(Unusable::Tag),
+            _ => Err(ReviveRecordError::Tag),
         }
     }
 }
 
-fn checkpoint_of(stamp: Stamp, body: ReviveBody<'_>, record: &RecordView<'_>, now: Now) -> Checkpoint {
+fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordView<'_>, now: Now) -> Checkpoint {
     let extras = body.extras.unwrap_or_default();
-    let places = (0..body.messages.unwrap_or(0).min(BATCH_MAX)).zip(0..);
-    let open = places.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
-    let leases = open.map(|(index, gapless)| Lease {
-        offset: QueueOffset(stamp.start.0.saturating_add(body.distances.get(index).map_or(gapless, |far| *far).max(0))),
-        since: extras.since.get(index).copied().map_or(stamp.pop_time, Millis),
-        repeats: extras.repeats.get(index).copied().unwrap_or(0),
-        physical: PhysicalOffset(extras.physical),
-        anchor: Some((record.queue_id, record.queue_offset)),
-        copy: extras.copies.get(index).copied().flatten().map(QueueOffset),
+    let indexes = (0..body.messages.unwrap_or(0).min(BATCH_MAX)).zip(0..);
+    let unacked = indexes.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
+    let leases = unacked.map(|(index, default_distance)| Lease {
+        offset: QueueOffset(key.start.0.saturating_add(body.distances.get(index).map_or(default_distance, |distance| *distance).max(0))),
+        delivered_at: extras.since.get(index).copied().map_or(key.pop_time, Millis),
+        redeliveries: extras.repeats.get(index).copied().unwrap_or(0),
+        physical_offset: PhysicalOffset(extras.physical),
+        revive_position: Some((record.queue_id, record.queue_offset)),
+        kept_offset: extras.copies.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
-    let visible_at = now.wall.plus(stamp.left(now.wall));
+    let visible_at = now.wall.plus(key.remaining_millis(now.wall));
     // The acks of one whose timer was late are later still.
     let last_ack = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
-    let acks_until = (!stamp.is_ordered).then_some(last_ack);
+    let acks_until = (!key.is_ordered).then_some(last_ack);
     let checkpoint = Checkpoint {
-        phase: Phase::Hidden(now.steady.plus(acks_until.unwrap_or(visible_at).since(now.wall).max(0))),
+        phase: Phase::Invisible(now.steady.plus(acks_until.unwrap_or(visible_at).since(now.wall).max(0))),
         is_suspended: body.suspended.unwrap_or(false),
-        attempt: extras.attempt.as_deref().map(Arc::from),
-        acks_until,
-        ..Checkpoint::new(stamp, leases, now.steady)
+        attempt_id: extras.attempt.as_deref().map(Arc::from),
+        acks_due_by: acks_until,
+        ..Checkpoint::new(key, leases, now.steady)
     };
     if extras.deferred { checkpoint.with_deferred_ack() } else { checkpoint }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
+use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePosition, CheckpointKey};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 
@@ -15,12 +15,12 @@ pub struct Cursor {
     /// What the table of offsets said last. When it says something else, somebody has moved the group.
     pub committed: Option<QueueOffset>,
     /// Messages went to the retry topic, and are safe there when so many rounds of commits are done.
-    pub(super) safe_in_round: u64,
+    pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
     visible: BTreeSet<QueueOffset>,
     /// Ordered leases that are hidden.
-    blocking: usize,
+    blocking_leases: usize,
 }
 
 impl Cursor {
@@ -48,7 +48,7 @@ impl Cursor {
     /// Whether an ordered pop has to wait.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
-        self.blocking > 0
+        self.blocking_leases > 0
     }
 
     /// Whether some message in flight is known by its checkpoint in the log alone.
@@ -58,7 +58,7 @@ impl Cursor {
 
     /// What may be committed once the log of now is safe.
     #[must_use]
-    pub fn position(&self) -> QueueOffset {
+    pub fn committable_offset(&self) -> QueueOffset {
         let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
         self.pinned.range(from..).next().map_or(self.next, |offset| self.next.min(*offset))
     }
@@ -66,39 +66,39 @@ impl Cursor {
     fn add(&mut self, offset: QueueOffset, id: CheckpointId, checkpoint: &Checkpoint) {
         let before = self.leases.insert(offset, id);
         debug_assert!(before.is_none(), "a message has one lease");
-        if checkpoint.pins {
+        if checkpoint.pins_offset {
             self.pinned.insert(offset);
         }
         if checkpoint.phase == Phase::Visible {
             self.visible.insert(offset);
-        } else if checkpoint.stamp.is_ordered {
-            self.blocking += 1;
+        } else if checkpoint.key.is_ordered {
+            self.blocking_leases += 1;
         }
     }
 
     fn remove(&mut self, offset: QueueOffset, checkpoint: &Checkpoint) {
         self.leases.remove(&offset);
         self.pinned.remove(&offset);
-        if !self.visible.remove(&offset) && checkpoint.stamp.is_ordered {
-            self.blocking -= 1;
+        if !self.visible.remove(&offset) && checkpoint.key.is_ordered {
+            self.blocking_leases -= 1;
         }
     }
 }
 
 /// The table.
 #[derive(Debug, Default)]
-pub struct Leases {
+pub struct LeaseTable {
     cursors: BTreeMap<GroupQueue, Cursor>,
     checkpoints: BTreeMap<CheckpointId, Box<Checkpoint>>,
-    hidden: BTreeSet<(Moment, CheckpointId)>,
+    invisible: BTreeSet<(Moment, CheckpointId)>,
     expired: BTreeSet<CheckpointId>,
-    anchors: BTreeSet<(RevivePlace, CheckpointId)>,
-    attempts: BTreeSet<(Arc<str>, CheckpointId)>,
+    by_revive_position: BTreeSet<(RevivePosition, CheckpointId)>,
+    by_attempt_id: BTreeSet<(Arc<str>, CheckpointId)>,
     /// Ids begin with 1, so the default is before all of them.
     last_id: u64,
 }
 
-impl Leases {
+impl LeaseTable {
     /// Where a group stands, if it has popped that queue.
     #[must_use]
     pub fn cursor(&self, queue: &GroupQueue) -> Option<&Cursor> {
@@ -118,10 +118,10 @@ impl Leases {
 
     /// Of the queues that a group pops: not those in which it has `committed` something else since.
     #[must_use]
-    pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
-        let own = self.cursors_of(pair);
+    pub fn in_flight(&self, topic_group: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
+        let cursors = self.cursors_of(topic_group);
         let popped =
-            own.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
+            cursors.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
         let in_flight = |cursor: &Cursor| InFlight {
             oldest: cursor.leased().next().unwrap_or(cursor.next),
             messages: cursor.in_flight() as i64,
@@ -132,14 +132,14 @@ impl Leases {
 
     /// Messages of a topic that a group has in flight and cannot pop again yet.
     #[must_use]
-    pub fn hidden_of(&self, pair: &TopicGroup) -> usize {
-        self.cursors_of(pair).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
+    pub fn invisible_count(&self, topic_group: &TopicGroup) -> usize {
+        self.cursors_of(topic_group).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
     }
 
     /// The cursors of a group in the queues of one topic.
-    pub fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
-        let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
-        self.cursors.range(before..).take_while(move |(queue, _)| queue.pair == *pair)
+    pub fn cursors_of<'a>(&'a self, topic_group: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
+        let before = GroupQueue { topic_group: topic_group.clone(), id: QueueId(-1) };
+        self.cursors.range(before..).take_while(move |(queue, _)| queue.topic_group == *topic_group)
     }
 
     /// Forgets one without leases.
@@ -169,15 +169,15 @@ impl Leases {
     }
 
     /// What pops with this `attemptId` have got.
-    pub fn of_attempt<'a>(&'a self, attempt: &'a Arc<str>) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
-        let from = self.attempts.range((Arc::clone(attempt), CheckpointId::default())..);
-        from.take_while(move |(other, _)| other == attempt).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
+    pub fn find_by_attempt_id<'a>(&'a self, attempt_id: &'a Arc<str>) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
+        let from = self.by_attempt_id.range((Arc::clone(attempt_id), CheckpointId::default())..);
+        from.take_while(move |(other, _)| other == attempt_id).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
     /// The hidden checkpoint whose time is over first.
     #[must_use]
-    pub fn first_hidden(&self) -> Option<(Moment, CheckpointId)> {
-        self.hidden.first().copied()
+    pub fn next_to_expire(&self) -> Option<(Moment, CheckpointId)> {
+        self.invisible.first().copied()
     }
 
     /// Those that wait to be copied to their retry topics.
@@ -187,9 +187,9 @@ impl Leases {
 
     /// The checkpoint that needs most of a queue of the revive topic, and from where on.
     #[must_use]
-    pub fn first_anchored(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
+    pub fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
         let before = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
-        let ((found, offset), id) = self.anchors.range(before..).next()?;
+        let ((found, offset), id) = self.by_revive_position.range(before..).next()?;
         (*found == queue).then_some((*offset, *id))
     }
 
@@ -211,50 +211,50 @@ impl Leases {
     }
 
     /// Ends the lease of a message; the name of the checkpoint that had it.
-    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<Stamp> {
+    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<CheckpointKey> {
         let cursor = self.cursors.get_mut(queue)?;
         let id = *cursor.leases.get(&offset)?;
         let checkpoint = self.checkpoints.get_mut(&id)?;
         if checkpoint.leases.len() == 1 {
-            return self.unlink(id).map(|checkpoint| checkpoint.stamp);
+            return self.unlink(id).map(|checkpoint| checkpoint.key);
         }
         cursor.remove(offset, checkpoint);
         let lease = checkpoint.leases.remove(checkpoint.leases.iter().position(|lease| lease.offset == offset)?);
-        if let Some(place) = lease.anchor
-            && checkpoint.leases.iter().all(|other| other.anchor != lease.anchor)
+        if let Some(position) = lease.revive_position
+            && checkpoint.leases.iter().all(|other| other.revive_position != lease.revive_position)
         {
-            self.anchors.remove(&(place, id));
+            self.by_revive_position.remove(&(position, id));
         }
-        Some(checkpoint.stamp.clone())
+        Some(checkpoint.key.clone())
     }
 
     fn link(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
-        let cursor = self.cursor_mut(&checkpoint.stamp.queue);
+        let cursor = self.cursor_mut(&checkpoint.key.queue);
         checkpoint.leases.iter().for_each(|lease| cursor.add(lease.offset, id, &checkpoint));
         match checkpoint.phase {
-            Phase::Hidden(until) => self.hidden.insert((until, id)),
+            Phase::Invisible(until) => self.invisible.insert((until, id)),
             Phase::Expired => self.expired.insert(id),
             Phase::Visible => false,
         };
-        self.anchors.extend(checkpoint.anchors().map(|place| (place, id)));
-        self.attempts.extend(checkpoint.attempt.clone().map(|attempt| (attempt, id)));
+        self.by_revive_position.extend(checkpoint.revive_positions().map(|position| (position, id)));
+        self.by_attempt_id.extend(checkpoint.attempt_id.clone().map(|attempt_id| (attempt_id, id)));
         self.checkpoints.insert(id, checkpoint);
     }
 
     fn unlink(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
         let checkpoint = self.checkpoints.remove(&id)?;
-        let cursor = self.cursors.get_mut(&checkpoint.stamp.queue)?;
+        let cursor = self.cursors.get_mut(&checkpoint.key.queue)?;
         checkpoint.leases.iter().for_each(|lease| cursor.remove(lease.offset, &checkpoint));
         match checkpoint.phase {
-            Phase::Hidden(until) => self.hidden.remove(&(until, id)),
+            Phase::Invisible(until) => self.invisible.remove(&(until, id)),
             Phase::Expired => self.expired.remove(&id),
             Phase::Visible => false,
         };
-        for place in checkpoint.anchors() {
-            self.anchors.remove(&(place, id));
+        for position in checkpoint.revive_positions() {
+            self.by_revive_position.remove(&(position, id));
         }
-        if let Some(attempt) = checkpoint.attempt.clone() {
-            self.attempts.remove(&(attempt, id));
+        if let Some(attempt_id) = checkpoint.attempt_id.clone() {
+            self.by_attempt_id.remove(&(attempt_id, id));
         }
         Some(checkpoint)
     }

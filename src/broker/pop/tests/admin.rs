@@ -2,49 +2,49 @@
 
 use super::*;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
-use crate::store::Patience;
+use crate::store::ReadMode;
 
 const ORDERED: &[(&str, &str)] = &[("order", "true")];
 
 /// The longest that a retry of [`send_back`] waits in its delay level.
-pub(super) const DELAY: i64 = 1_000;
+pub(super) const RETRY_DELAY_MILLIS: i64 = 1_000;
 
-pub(super) fn operate(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) {
-    let answer = answer(bench, code, fields);
-    assert_eq!(answer.code, 0, "{:?}", answer.remark);
+pub(super) fn call_ok(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) {
+    let response = call(bench, code, fields);
+    assert_eq!(response.code, 0, "{:?}", response.remark);
 }
 
-fn reset_to_time(bench: &mut Bench, time: i64, more: &[(&str, &str)]) {
+fn reset_to_time(bench: &mut Bench, time: i64, extra_fields: &[(&str, &str)]) {
     let time = time.to_string();
-    let fields = [&[("group", "g"), ("timestamp", &*time), ("isForce", "true")], more].concat();
-    operate(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields);
+    let fields = [&[("group", "g"), ("timestamp", &*time), ("isForce", "true")], extra_fields].concat();
+    call_ok(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields);
 }
 
-fn skip(bench: &mut Bench) {
+fn skip_to_end(bench: &mut Bench) {
     reset_to_time(bench, -1, &[]);
 }
 
 pub(super) fn delete_topic(bench: &mut Bench, topic: &str) {
-    operate(bench, request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]);
+    call_ok(bench, request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]);
 }
 
 pub(super) fn delete_group(bench: &mut Bench, group: &str, with_offsets: bool) {
     let fields = [("groupName", group), ("cleanOffset", if with_offsets { "true" } else { "false" })];
-    operate(bench, request::DELETE_SUBSCRIPTIONGROUP, &fields);
+    call_ok(bench, request::DELETE_SUBSCRIPTIONGROUP, &fields);
 }
 
 fn set_queues(bench: &mut Bench, queues: &str) {
     let fields =
         [("readQueueNums", queues), ("writeQueueNums", queues), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
-    operate(bench, request::UPDATE_AND_CREATE_TOPIC, &fields);
+    call_ok(bench, request::UPDATE_AND_CREATE_TOPIC, &fields);
 }
 
 /// The bodies that a group pulls from the beginning of queue 0.
 pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
-    let whose = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
+    let target_fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
     let rest = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
     let body =
-        answer(bench, request::PULL_MESSAGE, &[&whose[..], &rest, &[("subVersion", "0")]].concat()).body.to_bytes();
+        call(bench, request::PULL_MESSAGE, &[&target_fields[..], &rest, &[("subVersion", "0")]].concat()).body.to_bytes();
     let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
     records.map(|record| String::from_utf8_lossy(record.body).into_owned()).collect::<Vec<_>>().join(" ")
 }
@@ -53,81 +53,81 @@ pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
 pub(super) fn send_back(bench: &mut Bench, group: &str, (topic, queue): (&str, i32), body: &str) {
     let offset = bench.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
     pull(bench, group, topic);
-    let unit = bench.machine.store.view().queue_unit(topic, QueueId(queue), QueueOffset(offset), Patience::MayBlock);
+    let unit = bench.machine.store.view().queue_unit(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
     let PhysicalOffset(at) = unit.unwrap().unwrap().physical;
     let fields = [("offset", &*at.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
-    operate(bench, request::CONSUMER_SEND_MSG_BACK, &fields);
+    call_ok(bench, request::CONSUMER_SEND_MSG_BACK, &fields);
 }
 
 /// Group `g` has a retry in flight, one that waits, and a first delivery in flight.
-fn with_pending_work(lines: &str) -> Bench {
-    let mut bench = broker(lines, &["retried", "waits"]);
+fn with_pending_work(config_lines: &str) -> Bench {
+    let mut bench = broker(config_lines, &["retried", "waits"]);
     pop(&mut bench, &[]);
-    bench.pass(INVISIBLE);
-    assert_eq!(shown(&pop(&mut bench, &[("maxMsgNums", "1")])), "retried'");
+    bench.pass(INVISIBLE_MILLIS);
+    assert_eq!(summary(&pop(&mut bench, &[("maxMsgNums", "1")])), "retried'");
     bench.produce("t", 1, "hidden", "");
     let first = pop(&mut bench, &[("maxMsgNums", "2")]);
-    assert_eq!(hide(&mut bench, first.iter().find(|got| got.body == "waits").unwrap(), 0, &[]), 0);
+    assert_eq!(change_invisible_time(&mut bench, first.iter().find(|got| got.body == "waits").unwrap(), 0, &[]), 0);
     bench
 }
 
 /// Everything that the group receives from now on, sorted.
 fn drain(bench: &mut Bench) -> String {
-    wait(bench, 2 * INVISIBLE);
-    let mut got = pop(bench, &[]);
-    got.iter().for_each(|got| ack(bench, got));
-    got.sort_by(|one, other| (&one.body, one.attempts).cmp(&(&other.body, other.attempts)));
-    shown(&got)
+    wait(bench, 2 * INVISIBLE_MILLIS);
+    let mut popped = pop(bench, &[]);
+    popped.iter().for_each(|popped| ack(bench, popped));
+    popped.sort_by(|one, other| (&one.body, one.attempts).cmp(&(&other.body, other.attempts)));
+    summary(&popped)
 }
 
 #[test]
 fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
     let bench = &mut broker("", &["a", "b"]);
     pop(bench, &[]);
-    bench.pass(INVISIBLE);
+    bench.pass(INVISIBLE_MILLIS);
     bench.produce("t", 0, "new", "");
-    assert_eq!(shown(&pop(bench, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
-    bench.pass(INVISIBLE);
-    assert_eq!(shown(&pop(bench, ORDERED)), "a'' b'' new");
+    assert_eq!(summary(&pop(bench, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
+    bench.pass(INVISIBLE_MILLIS);
+    assert_eq!(summary(&pop(bench, ORDERED)), "a'' b'' new");
     restart(bench, true);
-    wait(bench, 2 * INVISIBLE);
-    let got = pop(bench, ORDERED);
-    assert_eq!(shown(&got), "a''' b''' new'");
-    got.iter().for_each(|got| ack(bench, got));
+    wait(bench, 2 * INVISIBLE_MILLIS);
+    let popped = pop(bench, ORDERED);
+    assert_eq!(summary(&popped), "a''' b''' new'");
+    popped.iter().for_each(|popped| ack(bench, popped));
     assert_eq!(drain(bench), "");
 }
 
 #[test]
-fn a_skip_discards_retries_and_a_rewind_keeps_them() {
+fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
     let second = crate::broker::testing::START.0 + 1;
-    let now = second + INVISIBLE;
+    let now = second + INVISIBLE_MILLIS;
     // A rewind to `second` replays queue 1 and leaves queue 0 at its end.
     let rewinds = [(0, "hidden retried retried'' waits waits''"), (second, "hidden retried'' waits''")];
     for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(rewinds) {
-        for (lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
-            let bench = &mut with_pending_work(lines);
+        for (config_lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
+            let bench = &mut with_pending_work(config_lines);
             reset_to_time(bench, time, &[]);
             if restarts {
                 restart(bench, true);
             }
-            assert_eq!(drain(bench), expected, "to {time}, {lines}, restart: {restarts}");
+            assert_eq!(drain(bench), expected, "to {time}, {config_lines}, restart: {restarts}");
         }
     }
 }
 
 #[test]
-fn a_rewind_keeps_older_messages_in_flight_also_when_it_is_repeated() {
+fn repeated_backward_reset_keeps_older_messages_in_flight() {
     for restarts in [false, true] {
         let bench = &mut broker("", &["acked", "older", "replayed"]);
         // The committed offset has not followed this pop yet.
-        let got = pop(bench, &[]);
+        let popped = pop(bench, &[]);
         reset(bench, "2");
         reset(bench, "2");
         if restarts {
             restart(bench, true);
         }
-        ack(bench, &got[0]);
-        ack(bench, &got[2]);
+        ack(bench, &popped[0]);
+        ack(bench, &popped[2]);
         assert_eq!(drain(bench), "older' replayed", "restart: {restarts}");
     }
 }
@@ -141,33 +141,33 @@ fn a_reset_forwards_discards_older_messages_in_flight_and_retries() {
 }
 
 #[test]
-fn a_rewind_keeps_pull_retries_also_in_their_delay_level() {
+fn backward_reset_keeps_due_and_delayed_pull_retries() {
     let bench = &mut broker("", &[]);
     send_back(bench, "g", ("t", 0), "due");
-    bench.pass(DELAY);
+    bench.pass(RETRY_DELAY_MILLIS);
     send_back(bench, "g", ("t", 0), "delayed");
     bench.produce("t", 0, "replayed", "");
     assert_eq!(pull(bench, "g", "t"), "due delayed replayed");
     reset(bench, "2");
-    bench.pass(DELAY);
+    bench.pass(RETRY_DELAY_MILLIS);
     assert_eq!(pull(bench, "g", "%RETRY%g"), "due delayed");
 }
 
 #[test]
-fn cloning_older_offsets_is_a_rewind() {
+fn cloning_older_offsets_acts_as_a_backward_reset() {
     let bench = &mut with_pending_work("");
     for (queue, offset) in [(0, 1), (1, 1)] {
         let offsets = &mut bench.machine.core.consumption.offsets;
         offsets.commit(bench.now.wall, "t", "behind", QueueId(queue), QueueOffset(offset));
     }
-    operate(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "behind"), ("destGroup", "g"), ("offline", "true")]);
+    call_ok(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "behind"), ("destGroup", "g"), ("offline", "true")]);
     assert_eq!(drain(bench), "hidden' retried'' waits waits''");
 }
 
 #[test]
-fn skipped_retries_are_no_lag_and_later_ones_are_delivered() {
+fn skipped_retries_do_not_count_as_lag_and_later_ones_are_delivered() {
     let bench = &mut with_pending_work("");
-    skip(bench);
+    skip_to_end(bench);
     assert_eq!(bench.snapshot().lags.iter().map(|lag| lag.lag_messages).collect::<Vec<_>>(), [0, 0]);
     bench.produce("t", 0, "later", "");
     pop(bench, &[]);
@@ -187,27 +187,27 @@ fn a_reset_of_one_queue_keeps_the_retries_of_the_others() {
 fn a_reset_keeps_the_retries_of_a_removed_queue() {
     let bench = &mut with_pending_work("");
     set_queues(bench, "1");
-    bench.pass(INVISIBLE);
+    bench.pass(INVISIBLE_MILLIS);
     reset_to_time(bench, 0, &[]);
     assert_eq!(drain(bench), "hidden' retried retried'' waits waits''");
 }
 
 #[test]
-fn ordered_messages_in_flight_come_again_from_a_removed_queue() {
+fn ordered_messages_are_redelivered_from_a_removed_queue() {
     let bench = &mut broker("", &[]);
     bench.produce("t", 1, "a", "");
     pop(bench, ORDERED);
     set_queues(bench, "1");
-    bench.pass(INVISIBLE);
-    assert_eq!(shown(&pop(bench, ORDERED)), "a'");
+    bench.pass(INVISIBLE_MILLIS);
+    assert_eq!(summary(&pop(bench, ORDERED)), "a'");
 }
 
 #[test]
 fn cloned_offsets_replace_the_pending_work_of_the_target_group() {
     let bench = &mut with_pending_work("");
     pop(bench, &[("consumerGroup", "done")]);
-    wait(bench, 2 * INVISIBLE);
-    operate(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "done"), ("destGroup", "g"), ("offline", "true")]);
+    wait(bench, 2 * INVISIBLE_MILLIS);
+    call_ok(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "done"), ("destGroup", "g"), ("offline", "true")]);
     assert_eq!(drain(bench), "");
 }
 
@@ -235,7 +235,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
     for (operation, expected) in operations {
         let bench = &mut with_pending_work("");
         operation(bench);
-        assert!(bench.machine.core.catalogue.topics.get("%RETRY%g_t").is_none());
+        assert!(bench.machine.core.metadata.topics.get("%RETRY%g_t").is_none());
         bench.create_topic("t");
         restart(bench, true);
         assert_eq!(drain(bench), expected);
@@ -269,20 +269,20 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
             // All within one millisecond.
             operation(bench);
             assert_eq!(pop(bench, &[("order", order)]).len(), 1);
-            assert_eq!(hide(bench, &old[0], 1_000_000, &[]), 208);
+            assert_eq!(change_invisible_time(bench, &old[0], 1_000_000, &[]), 208);
             ack(bench, &old[0]);
-            wait(bench, 2 * INVISIBLE);
+            wait(bench, 2 * INVISIBLE_MILLIS);
             assert_eq!(pop(bench, &[("order", order)]).len(), 1, "operation {index}, order {order}");
         }
     }
 }
 
 #[test]
-fn a_reset_is_answered_when_its_records_are_on_disk() {
+fn reset_response_waits_until_its_records_are_flushed() {
     let bench = &mut with_pending_work("");
     bench.jobs_run = false;
     let fields = [("group", "g"), ("timestamp", "-1"), ("isForce", "true")];
-    let id = bench.send(asking(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields));
+    let id = bench.send(build_request(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields));
     assert!(bench.answer(id).is_none());
     bench.jobs_run = true;
     bench.pass(1);
@@ -293,16 +293,16 @@ fn a_reset_is_answered_when_its_records_are_on_disk() {
 #[test]
 fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
     let bench = &mut with_pending_work("");
-    forget(bench, true);
+    restart_without_turn(bench, true);
     reset(bench, "0");
     assert_eq!(drain(bench), "hidden' retried retried'' waits waits''");
 }
 
 #[test]
-fn admin_operations_discard_pull_retries_also_in_their_delay_level() {
+fn admin_operations_discard_due_and_delayed_pull_retries() {
     type Operation = fn(&mut Bench);
     let operations: [(Operation, &str); 5] = [
-        (skip, "other new"),
+        (skip_to_end, "other new"),
         (|bench| reset_to_time(bench, -1, &[("queueId", "1")]), "due other new"),
         (
             |bench| {
@@ -319,11 +319,11 @@ fn admin_operations_discard_pull_retries_also_in_their_delay_level() {
         bench.create_topic("u");
         send_back(bench, "g", ("t", 0), "due");
         send_back(bench, "g", ("u", 0), "other");
-        bench.pass(DELAY);
+        bench.pass(RETRY_DELAY_MILLIS);
         send_back(bench, "g", ("t", 1), "delayed");
         operation(bench);
         send_back(bench, "g", ("t", 1), "new");
-        bench.pass(DELAY);
+        bench.pass(RETRY_DELAY_MILLIS);
         assert_eq!(pull(bench, "g", "%RETRY%g"), expected);
     }
 }
@@ -334,9 +334,9 @@ fn a_message_that_is_sent_back_after_its_topic_was_deleted_is_not_retried() {
     delete_topic(bench, "t");
     bench.create_topic("t");
     let late = [("offset", "0"), ("group", "g"), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
-    operate(bench, request::CONSUMER_SEND_MSG_BACK, &late);
+    call_ok(bench, request::CONSUMER_SEND_MSG_BACK, &late);
     send_back(bench, "g", ("t", 0), "new");
-    bench.pass(DELAY);
+    bench.pass(RETRY_DELAY_MILLIS);
     assert_eq!(pull(bench, "g", "%RETRY%g"), "new");
 }
 
@@ -347,6 +347,6 @@ fn a_delayed_retry_does_not_outlive_its_group_and_retry_topic() {
     delete_group(bench, "g", true);
     delete_topic(bench, "%RETRY%g");
     send_back(bench, "g", ("t", 0), "new");
-    bench.pass(DELAY);
+    bench.pass(RETRY_DELAY_MILLIS);
     assert_eq!(pull(bench, "g", "%RETRY%g"), "new");
 }

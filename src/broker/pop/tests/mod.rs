@@ -9,7 +9,7 @@ mod roles;
 mod timer_records;
 mod unordered;
 
-use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::testing::{Bench, command};
@@ -22,13 +22,13 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
 
 /// The invisible time of pops that name none.
-const INVISIBLE: i64 = 10_000;
+const INVISIBLE_MILLIS: i64 = 10_000;
 
-const REVIVE: &str = "rmq_sys_REVIVE_LOG_c";
+const REVIVE_TOPIC: &str = "rmq_sys_REVIVE_LOG_c";
 
 /// A message as a client sees it.
 #[derive(Debug)]
-struct Got {
+struct ReceivedMessage {
     body: String,
     topic: String,
     attempts: i32,
@@ -36,80 +36,80 @@ struct Got {
 }
 
 /// A broker with these messages in queue 0.
-fn broker(lines: &str, bodies: &[&str]) -> Bench {
-    let mut bench = Bench::with(lines);
+fn broker(config_lines: &str, bodies: &[&str]) -> Bench {
+    let mut bench = Bench::with(config_lines);
     bench.create_topic("t");
     bodies.iter().for_each(|body| assert_eq!(bench.produce("t", 0, body, "").code, 0));
     bench
 }
 
-fn asking(code: i32, fields: &[(&str, &str)]) -> Command {
-    let usual =
+fn build_request(code: i32, fields: &[(&str, &str)]) -> Command {
+    let defaults =
         [("consumerGroup", "g"), ("topic", "t"), ("queueId", "-1"), ("maxMsgNums", "32"), ("invisibleTime", "10000")];
-    let usual = usual.into_iter().filter(|(name, _)| fields.iter().all(|(other, _)| other != name));
-    command(code, &usual.chain(fields.iter().copied()).collect::<Vec<_>>(), "")
+    let defaults = defaults.into_iter().filter(|(name, _)| fields.iter().all(|(other, _)| other != name));
+    command(code, &defaults.chain(fields.iter().copied()).collect::<Vec<_>>(), "")
 }
 
-fn answer(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> Command {
-    let id = bench.send(asking(code, fields));
+fn call(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) -> Command {
+    let id = bench.send(build_request(code, fields));
     bench.answer(id).expect("answered at once")
 }
 
 /// A pop that waits for 20 s.
 fn poll(bench: &mut Bench, fields: &[(&str, &str)]) -> RequestId {
-    bench.send(asking(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
+    bench.send(build_request(request::POP_MESSAGE, &[&[("pollTime", "20000")], fields].concat()))
 }
 
-fn pop(bench: &mut Bench, fields: &[(&str, &str)]) -> Vec<Got> {
-    messages(&answer(bench, request::POP_MESSAGE, fields))
+fn pop(bench: &mut Bench, fields: &[(&str, &str)]) -> Vec<ReceivedMessage> {
+    messages(&call(bench, request::POP_MESSAGE, fields))
 }
 
-fn messages(answer: &Command) -> Vec<Got> {
-    assert_eq!(answer.code, if answer.body.is_empty() { 210 } else { 0 }, "{:?}", answer.remark);
-    let receipts = Receipts::read(&PopResponse::decode(&answer.ext).unwrap(), "b").unwrap();
-    let body = answer.body.to_bytes();
+fn messages(response: &Command) -> Vec<ReceivedMessage> {
+    assert_eq!(response.code, if response.body.is_empty() { 210 } else { 0 }, "{:?}", response.remark);
+    let receipts = Receipts::read(&PopResponse::decode(&response.ext).unwrap(), "b").unwrap();
+    let body = response.body.to_bytes();
     let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
-    let got = records.map(|record| {
-        let own = record.property(key::POP_CK).map(|text| Handle::parse(text).unwrap());
-        let handle = own.or(receipts.handle(record.topic, record.queue_id, record.queue_offset)).unwrap();
-        Got {
+    let popped = records.map(|record| {
+        let embedded_handle = record.property(key::POP_CK).map(|text| Handle::parse(text).unwrap());
+        let handle = embedded_handle.or(receipts.handle(record.topic, record.queue_id, record.queue_offset)).unwrap();
+        ReceivedMessage {
             body: String::from_utf8_lossy(record.body).into_owned(),
             topic: record.topic.to_owned(),
             attempts: record.reconsume_times + receipts.order_count(&handle),
             handle: handle.to_string(),
         }
     });
-    got.collect()
+    popped.collect()
 }
 
 /// Bodies, each with a `'` for every earlier attempt.
-fn shown(got: &[Got]) -> String {
-    got.iter().map(|got| got.body.clone() + &"'".repeat(got.attempts as usize)).collect::<Vec<_>>().join(" ")
+fn summary(popped: &[ReceivedMessage]) -> String {
+    popped.iter().map(|popped| popped.body.clone() + &"'".repeat(popped.attempts as usize)).collect::<Vec<_>>().join(" ")
 }
 
 /// What a poll has got; none while it waits.
-fn polled(bench: &mut Bench, id: RequestId) -> Option<String> {
-    bench.answer(id).map(|answer| shown(&messages(&answer)))
+fn poll_result(bench: &mut Bench, id: RequestId) -> Option<String> {
+    bench.answer(id).map(|response| summary(&messages(&response)))
 }
 
-fn about(bench: &mut Bench, code: i32, handle: &str, more: &[(&str, &str)]) -> Command {
+fn call_with_handle(bench: &mut Bench, code: i32, handle: &str, extra_fields: &[(&str, &str)]) -> Command {
     let Handle { source, queue, offset, .. } = Handle::parse(handle).unwrap();
     let (topic, queue, offset) = (source.topic("t", "g"), queue.to_string(), offset.to_string());
-    answer(
+    call(
         bench,
         code,
-        &[&[("topic", &*topic), ("queueId", &queue), ("offset", &offset), ("extraInfo", handle)], more].concat(),
+        &[&[("topic", &*topic), ("queueId", &queue), ("offset", &offset), ("extraInfo", handle)], extra_fields].concat(),
     )
 }
 
-fn ack(bench: &mut Bench, got: &Got) {
-    assert_eq!(about(bench, request::ACK_MESSAGE, &got.handle, &[]).code, 0);
+fn ack(bench: &mut Bench, popped: &ReceivedMessage) {
+    assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &popped.handle, &[]).code, 0);
 }
 
 /// The code of the answer.
-fn hide(bench: &mut Bench, got: &Got, millis: i64, more: &[(&str, &str)]) -> i32 {
+fn change_invisible_time(bench: &mut Bench, popped: &ReceivedMessage, millis: i64, extra_fields: &[(&str, &str)]) -> i32 {
     let millis = millis.to_string();
-    about(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &got.handle, &[&[("invisibleTime", &*millis)], more].concat())
+    call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &popped.handle, &[&[("invisibleTime", &*millis)], extra_fields].concat())
         .code
 }
 
@@ -118,14 +118,14 @@ fn committed(bench: &Bench) -> Option<i64> {
 }
 
 /// Checkpoints and acks that the metrics count for the group.
-fn counted(bench: &mut Bench) -> (u64, u64) {
+fn checkpoint_and_ack_counts(bench: &mut Bench) -> (u64, u64) {
     let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     (totals.checkpoints, totals.acks)
 }
 
 fn reset(bench: &mut Bench, offset: &str) {
     let fields = [("group", "g"), ("timestamp", "0"), ("isForce", "true"), ("queueId", "0"), ("offset", offset)];
-    assert_eq!(answer(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
+    assert_eq!(call(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
 }
 
 /// Lets time pass in steps, as a broker that wakes for its deadlines sees it.
@@ -135,18 +135,18 @@ fn wait(bench: &mut Bench, millis: i64) {
 
 /// The broker forgets all but its log and its tables; without `has_offsets` those were never saved.
 fn restart(bench: &mut Bench, has_offsets: bool) {
-    forget(bench, has_offsets);
+    restart_without_turn(bench, has_offsets);
     bench.pass(1);
 }
 
 /// The same, before its first turn.
-fn forget(bench: &mut Bench, has_offsets: bool) {
+fn restart_without_turn(bench: &mut Bench, has_offsets: bool) {
     let core = &bench.machine.core;
-    let loaded = Loaded {
-        topics: Some(core.catalogue.topics.to_json()),
-        groups: Some(core.catalogue.groups.to_json()),
+    let loaded = LoadedMetadata {
+        topics: Some(core.metadata.topics.to_json()),
+        groups: Some(core.metadata.groups.to_json()),
         consumer_offsets: has_offsets.then(|| core.consumption.offsets.to_json()),
-        ..Loaded::default()
+        ..LoadedMetadata::default()
     };
     bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
 }

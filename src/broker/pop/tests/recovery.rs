@@ -1,47 +1,47 @@
 use super::*;
 use crate::broker::engine::action::Action;
-use crate::broker::pop::revive_log_writer::REPLAYED_RECORDS;
+use crate::broker::pop::revive_log_writer::REPLAY_RECORDS_BASE;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::topic_name::REVIVE_GROUP;
-use crate::store::Patience;
+use crate::store::ReadMode;
 
 #[test]
-fn a_restart_knows_what_is_finished_what_is_hidden_and_whose_handles_count() {
+fn restart_restores_acks_invisible_messages_and_valid_handles() {
     for has_offsets in [false, true] {
         let bench = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
-        let got = pop(bench, &[("maxMsgNums", "4")]);
-        ack(bench, &got[0]);
-        assert_eq!([hide(bench, &got[1], 5_000, &[]), hide(bench, &got[3], 0, &[])], [0, 0]);
+        let popped = pop(bench, &[("maxMsgNums", "4")]);
+        ack(bench, &popped[0]);
+        assert_eq!([change_invisible_time(bench, &popped[1], 5_000, &[]), change_invisible_time(bench, &popped[3], 0, &[])], [0, 0]);
         wait(bench, 1_000);
         restart(bench, has_offsets);
         let mut rest = pop(bench, &[]);
-        rest.sort_by_key(|got| got.attempts);
-        assert_eq!(shown(&rest), "new revived'");
-        rest.iter().chain([&got[1]]).for_each(|got| ack(bench, got));
-        wait(bench, 2 * INVISIBLE);
-        assert_eq!(shown(&pop(bench, &[])), "left'");
+        rest.sort_by_key(|popped| popped.attempts);
+        assert_eq!(summary(&rest), "new revived'");
+        rest.iter().chain([&popped[1]]).for_each(|popped| ack(bench, popped));
+        wait(bench, 2 * INVISIBLE_MILLIS);
+        assert_eq!(summary(&pop(bench, &[])), "left'");
     }
 }
 
 #[test]
-fn a_message_comes_again_once_wherever_the_log_ends_within_its_revival() {
+fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
-    assert_eq!(shown(&pop(master, &[])), "a");
-    wait(master, INVISIBLE + 500);
+    assert_eq!(summary(&pop(master, &[])), "a");
+    wait(master, INVISIBLE_MILLIS + 500);
     // The message, its checkpoint, and the three records of the revival.
     for records in 2..=5 {
         let (next, mut at) = (&mut broker("", &[]), PhysicalOffset(0));
-        next.machine.core.catalogue.topics.ensure(next.now.wall, "%RETRY%g_t", 1, false, 0);
+        next.machine.core.metadata.topics.get_or_create(next.now.wall, "%RETRY%g_t", 1, false, 0);
         next.machine.store.follow_master();
         for _ in 0..records {
-            let record = master.machine.store.view().record_at(at, Patience::MayBlock).unwrap().unwrap();
+            let record = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
             at = next.machine.store.append_raw(at, record, next.now.wall).unwrap();
         }
         next.pass(1);
         assert!(next.machine.store.lead());
         next.produce("t", 1, "b", "");
         restart(next, false);
-        wait(next, 3 * INVISIBLE);
+        wait(next, 3 * INVISIBLE_MILLIS);
         assert_eq!(next.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "{records} records");
     }
 }
@@ -50,79 +50,79 @@ fn a_message_comes_again_once_wherever_the_log_ends_within_its_revival() {
 fn no_offset_passes_a_message_whose_checkpoint_is_not_on_disk() {
     let bench = &mut broker("", &["a"]);
     bench.jobs_run = false;
-    assert_eq!(shown(&pop(bench, &[])), "a");
-    wait(bench, 2 * INVISIBLE);
+    assert_eq!(summary(&pop(bench, &[])), "a");
+    wait(bench, 2 * INVISIBLE_MILLIS);
     assert_eq!(committed(bench), Some(0));
     bench.jobs_run = true;
-    wait(bench, 3 * INVISIBLE);
+    wait(bench, 3 * INVISIBLE_MILLIS);
     assert_eq!(committed(bench), Some(1));
 }
 
 #[test]
-fn with_sync_flush_an_answer_waits_for_its_record() {
+fn with_sync_flush_a_response_waits_for_its_record() {
     let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
     bench.jobs_run = false;
     let waiting = poll(bench, &[]);
-    assert_eq!(polled(bench, waiting), None);
+    assert_eq!(poll_result(bench, waiting), None);
     let is_charge = |action: &Action| matches!(action, Action::ChargeResponse { to, bytes: 1.. } if *to == waiting);
     assert!(bench.outside.iter().any(is_charge), "it counts among the outbound bytes meanwhile");
     bench.jobs_run = true;
     bench.pass(1);
-    assert_eq!(polled(bench, waiting).as_deref(), Some("a"));
+    assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
 }
 
 #[test]
 fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
     let bench = &mut broker("", &["a", "b"]);
-    pop(bench, &[]).iter().for_each(|got| ack(bench, got));
+    pop(bench, &[]).iter().for_each(|popped| ack(bench, popped));
     reset(bench, "1");
     restart(bench, true);
-    assert_eq!(shown(&pop(bench, &[])), "b");
-    assert_eq!(answer(bench, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
+    assert_eq!(summary(&pop(bench, &[])), "b");
+    assert_eq!(call(bench, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
     bench.create_topic("t");
     ["x", "y", "z"].iter().for_each(|body| drop(bench.produce("t", 0, body, "")));
     restart(bench, true);
-    wait(bench, 2 * INVISIBLE);
-    assert_eq!(shown(&pop(bench, &[])), "x y z");
+    wait(bench, 2 * INVISIBLE_MILLIS);
+    assert_eq!(summary(&pop(bench, &[])), "x y z");
 }
 
 #[test]
-fn one_long_lease_does_not_make_a_start_read_everything() {
+fn one_long_lease_does_not_force_a_full_replay_at_startup() {
     let bench = &mut broker("", &["slow", "busy"]);
-    let got = pop(bench, &[("invisibleTime", "100000")]);
-    (0..REPLAYED_RECORDS / 2 + 10).for_each(|_| assert_eq!(hide(bench, &got[1], INVISIBLE, &[]), 0));
-    ack(bench, &got[1]);
-    wait(bench, 3 * INVISIBLE);
-    assert!(bench.machine.core.consumption.offsets.get(REVIVE, REVIVE_GROUP, QueueId(0)).unwrap().0 > REPLAYED_RECORDS);
+    let popped = pop(bench, &[("invisibleTime", "100000")]);
+    (0..REPLAY_RECORDS_BASE / 2 + 10).for_each(|_| assert_eq!(change_invisible_time(bench, &popped[1], INVISIBLE_MILLIS, &[]), 0));
+    ack(bench, &popped[1]);
+    wait(bench, 3 * INVISIBLE_MILLIS);
+    assert!(bench.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0 > REPLAY_RECORDS_BASE);
     restart(bench, true);
-    wait(bench, 8 * INVISIBLE);
-    assert_eq!(shown(&pop(bench, &[])), "slow'");
+    wait(bench, 8 * INVISIBLE_MILLIS);
+    assert_eq!(summary(&pop(bench, &[])), "slow'");
 }
 
 #[test]
-fn a_late_sync_costs_the_consumer_no_attempt() {
+fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
     let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 1000", &["a"]);
     bench.jobs_run = false;
     let waiting = poll(bench, &[]);
     bench.pass(1_000);
-    assert_eq!(polled(bench, waiting).as_deref(), Some("a"));
+    assert_eq!(poll_result(bench, waiting).as_deref(), Some("a"));
 }
 
 /// As Java 5.5.0 wrote it, but for names and times.
 const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000,"n":3,"pt":1699999999000,"q":0,"reviveTime":1700000009000,"ro":0,"so":0,"sp":false,"t":"t"}"#;
 
 #[test]
-fn handles_of_java_count_while_their_checkpoint_is_still_in_a_timer() {
+fn java_handles_are_valid_while_their_checkpoint_is_in_a_timer() {
     let bench = &mut broker("", &["acked", "extended", "left"]);
     bench.create_group("g");
     bench.commit("t", "g", 3);
     let timer = "TAGS\u{1}ck\u{2}TIMER_DELIVER_MS\u{1}1700000008000";
     assert_eq!(bench.produce("rmq_sys_REVIVE_LOG_former", 3, JAVA_CHECKPOINT, timer).code, 0);
     let handle = |offset| format!("0 1699999999000 10000 3 0 b 0 {offset}");
-    assert_eq!(about(bench, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
-    assert_eq!(about(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code, 0);
+    assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
+    assert_eq!(call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code, 0);
     for (millis, expected) in [(8_750, ""), (3_000, "left'"), (4_000, "extended'")] {
         wait(bench, millis);
-        assert_eq!(shown(&pop(bench, &[])), expected);
+        assert_eq!(summary(&pop(bench, &[])), expected);
     }
 }

@@ -1,13 +1,13 @@
 //! Derived retry topic names that are ambiguous or too long.
 
-use super::admin::{DELAY, delete_group, delete_topic, operate, pull, send_back};
+use super::admin::{RETRY_DELAY_MILLIS, delete_group, delete_topic, call_ok, pull, send_back};
 use super::*;
 use crate::protocol::body::topic::TopicConfig;
 
-const SHARED: &str = "%RETRY%a_b_d";
+const SHARED_RETRY_TOPIC: &str = "%RETRY%a_b_d";
 
 fn pop_as(bench: &mut Bench, group: &str, topic: &str) -> String {
-    shown(&pop(bench, &[("consumerGroup", group), ("topic", topic)]))
+    summary(&pop(bench, &[("consumerGroup", group), ("topic", topic)]))
 }
 
 /// Three groups have one retry each in the same topic.
@@ -18,10 +18,10 @@ fn with_shared_retry_topic() -> Bench {
         bench.produce(topic, 0, topic, "");
         pop_as(&mut bench, group, topic);
     }
-    bench.pass(INVISIBLE);
+    bench.pass(INVISIBLE_MILLIS);
     send_back(&mut bench, "a_b_d", ("t", 0), "t");
-    bench.pass(DELAY);
-    assert_eq!(bench.machine.store.view().queue_range(SHARED, QueueId(0)).max.0, 3);
+    bench.pass(RETRY_DELAY_MILLIS);
+    assert_eq!(bench.machine.store.view().queue_range(SHARED_RETRY_TOPIC, QueueId(0)).max.0, 3);
     bench
 }
 
@@ -42,14 +42,14 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
         (
             |bench| {
                 delete_group(bench, "a_b_d", true);
-                delete_topic(bench, SHARED);
+                delete_topic(bench, SHARED_RETRY_TOPIC);
             },
             ["b_d'", "d'", ""],
         ),
         (
             |bench| {
                 delete_group(bench, "a_b_d", false);
-                delete_topic(bench, SHARED);
+                delete_topic(bench, SHARED_RETRY_TOPIC);
             },
             ["b_d'", "d'", ""],
         ),
@@ -57,7 +57,7 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
     for (operation, expected) in operations {
         let bench = &mut with_shared_retry_topic();
         operation(bench);
-        let pulled = pull(bench, "a_b_d", SHARED);
+        let pulled = pull(bench, "a_b_d", SHARED_RETRY_TOPIC);
         restart(bench, true);
         assert_eq!([pop_as(bench, "a", "b_d"), pop_as(bench, "a_b", "d"), pulled], expected);
     }
@@ -67,38 +67,38 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
 fn a_shared_retry_topic_is_deleted_with_its_last_user() {
     let bench = &mut with_shared_retry_topic();
     delete_group(bench, "a_b_d", true);
-    delete_topic(bench, SHARED);
+    delete_topic(bench, SHARED_RETRY_TOPIC);
     delete_topic(bench, "d");
-    assert!(bench.machine.core.catalogue.topics.get(SHARED).is_some());
+    assert!(bench.machine.core.metadata.topics.get(SHARED_RETRY_TOPIC).is_some());
     delete_group(bench, "a", true);
-    assert!(bench.machine.core.catalogue.topics.get(SHARED).is_none());
+    assert!(bench.machine.core.metadata.topics.get(SHARED_RETRY_TOPIC).is_none());
 }
 
 #[test]
 fn a_group_that_pops_the_retry_topic_of_another_adds_nothing_to_it() {
     let bench = &mut broker("", &[]);
     send_back(bench, "owner", ("t", 0), "a");
-    bench.pass(DELAY);
+    bench.pass(RETRY_DELAY_MILLIS);
     for expected in ["a'", "a''"] {
         assert_eq!(pop_as(bench, "g", "%RETRY%owner"), expected);
-        bench.pass(INVISIBLE);
+        bench.pass(INVISIBLE_MILLIS);
     }
     assert_eq!(pull(bench, "owner", "%RETRY%owner"), "a");
 }
 
 #[test]
-fn a_message_whose_retry_topic_name_is_too_long_comes_again_from_its_queue() {
+fn too_long_retry_topic_name_causes_redelivery_from_the_original_queue() {
     let (group, topic) = ("g".repeat(115), format!("%DLQ%{}", "d".repeat(130)));
-    for lines in ["", "enableRetryTopicV2 = true"] {
-        let bench = &mut broker(lines, &[]);
+    for config_lines in ["", "enableRetryTopicV2 = true"] {
+        let bench = &mut broker(config_lines, &[]);
         bench.create_topic(&topic);
         bench.produce(&topic, 0, "a", "");
         for expected in ["a", "a'", "a''"] {
             assert_eq!(pop_as(bench, &group, &topic), expected);
             restart(bench, true);
-            wait(bench, 2 * INVISIBLE);
+            wait(bench, 2 * INVISIBLE_MILLIS);
         }
-        assert!(bench.machine.core.catalogue.topics.names().all(|name| name.len() <= 255));
+        assert!(bench.machine.core.metadata.topics.names().all(|name| name.len() <= 255));
     }
 }
 
@@ -106,16 +106,16 @@ fn a_message_whose_retry_topic_name_is_too_long_comes_again_from_its_queue() {
 fn a_too_long_name_in_an_older_store_is_not_registered() {
     let bench = &mut broker("", &[]);
     let topic_name = format!("%RETRY%{}", "x".repeat(251));
-    bench.machine.core.catalogue.topics.put(bench.now.wall, TopicConfig { topic_name, ..TopicConfig::default() });
-    let registered = bench.machine.core.announcement().topics;
-    assert_eq!(registered.topic_config_table.len() + 1, bench.machine.core.catalogue.topics.len());
+    bench.machine.core.metadata.topics.put(bench.now.wall, TopicConfig { topic_name, ..TopicConfig::default() });
+    let registered = bench.machine.core.registration_info().topics;
+    assert_eq!(registered.topic_config_table.len() + 1, bench.machine.core.metadata.topics.len());
 }
 
 #[test]
 fn cloned_offsets_skip_no_retry_of_another_topic() {
     let bench = &mut with_shared_retry_topic();
-    bench.commit(SHARED, "a_b", 3);
+    bench.commit(SHARED_RETRY_TOPIC, "a_b", 3);
     let fields = [("srcGroup", "a_b"), ("destGroup", "a"), ("topic", ""), ("offline", "true")];
-    operate(bench, request::CLONE_GROUP_OFFSET, &fields);
+    call_ok(bench, request::CLONE_GROUP_OFFSET, &fields);
     assert_eq!(pop_as(bench, "a", "b_d"), "b_d'");
 }

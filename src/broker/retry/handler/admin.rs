@@ -20,12 +20,12 @@ use std::sync::Arc;
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::filter::retry::{Discard, Owner, PULL_GROUP_DELETED, has_pull_group};
+use crate::broker::filter::retry::{Discard, RetryOwner, PULL_GROUP_DELETED, has_pull_group};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan;
-use crate::broker::offsets::reset_plan::{QueueMove, ResetTarget};
+use crate::broker::offsets::reset_plan::{QueueReset, ResetTarget};
 use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
-use crate::broker::pop::Pops;
+use crate::broker::pop::PopState;
 use crate::broker::pop::inflight::GroupQueue;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{QueueId, QueueOffset};
@@ -36,12 +36,12 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
 
 /// Every group and topic whose POP retry topic has this name.
-fn splits(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
+fn possible_owners(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
 }
 
-fn pair_of((group, topic): (&str, &str)) -> TopicGroup {
+fn to_topic_group((group, topic): (&str, &str)) -> TopicGroup {
     TopicGroup { topic: topic.into(), group: group.into() }
 }
 
@@ -49,105 +49,105 @@ fn pair_of((group, topic): (&str, &str)) -> TopicGroup {
 pub(crate) struct RetryTopics<'a> {
     catalogue: &'a mut Catalogue,
     offsets: &'a mut ConsumerOffsets,
-    pops: &'a mut Pops,
+    pops: &'a mut PopState,
     turn: &'a Turn,
 }
 
 impl<'a> RetryTopics<'a> {
-    pub fn of(core: &'a mut Core) -> RetryTopics<'a> {
-        let Core { catalogue, consumption, pops, turn, .. } = core;
+    pub fn new(core: &'a mut Core) -> RetryTopics<'a> {
+        let Core { metadata: catalogue, consumption, pop: pops, turn, .. } = core;
         RetryTopics { catalogue, offsets: &mut consumption.offsets, pops, turn }
     }
 
     /// An operator is about to set these offsets of a group. They are sorted by queue.
-    pub fn moving_group(&mut self, pair: &TopicGroup, target: ResetTarget, offsets: &[(QueueId, QueueOffset)]) {
-        let moves = offsets.iter().map(|&(queue, to)| QueueMove {
+    pub fn before_offset_reset(&mut self, topic_group: &TopicGroup, target: ResetTarget, offsets: &[(QueueId, QueueOffset)]) {
+        let moves = offsets.iter().map(|&(queue, to)| QueueReset {
             queue,
-            from: self.position(pair, queue).unwrap_or(to),
+            from: self.consumer_offset(topic_group, queue).unwrap_or(to),
             to,
-            end: self.turn.view.queue_range(&pair.topic, queue).max,
+            end: self.turn.view.queue_range(&topic_group.topic, queue).max,
         });
         let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
-            self.pops.group_reset(&pair.topic, &pair.group, queue, if is_skipped { QueueOffset(0) } else { to });
+            self.pops.on_offset_reset(&topic_group.topic, &topic_group.group, queue, if is_skipped { QueueOffset(0) } else { to });
         }
-        if !topic_name::is_retry(&pair.topic) {
-            skipped.into_iter().for_each(|queues| self.discard_skipped(pair, queues));
+        if !topic_name::is_retry(&topic_group.topic) {
+            skipped.into_iter().for_each(|queues| self.discard_skipped(topic_group, queues));
         }
     }
 
     /// How far a group has come in a queue; its committed offset may lag behind that. Unknown until POP has read its log.
-    fn position(&self, pair: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
-        let cursor = self.pops.leases()?.cursor(&GroupQueue { pair: pair.clone(), id });
-        match cursor.filter(|cursor| cursor.committed == self.offsets.committed(pair, id)) {
-            Some(cursor) => Some(cursor.position()),
-            None => self.offsets.pull_position(&pair.topic, &pair.group, id),
+    fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
+        let cursor = self.pops.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
+        match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
+            Some(cursor) => Some(cursor.committable_offset()),
+            None => self.offsets.pull_position(&topic_group.topic, &topic_group.group, id),
         }
     }
 
     /// Discards the POP and pull retries that come from these queues.
-    fn discard_skipped(&mut self, pair: &TopicGroup, queues: Range<i32>) {
+    fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
         // The group may have retries from queues that the topic no longer has, and is not moved in those.
-        let readable = self.catalogue.topics.get(&pair.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
-        let is_whole = queues == (0..readable) && self.offsets.queues_of(pair).iter().all(|id| id.0 < readable);
-        let queues = (!is_whole).then_some(queues);
-        for retry_topic in self.pop_retry_topics(pair) {
-            self.discard_pop_retries(&retry_topic, &pair.group, queues.clone());
+        let readable = self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
+        let covers_all_queues = queues == (0..readable) && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < readable);
+        let queues = (!covers_all_queues).then_some(queues);
+        for retry_topic in self.pop_retry_topics(topic_group) {
+            self.discard_pop_retries(&retry_topic, &topic_group.group, queues.clone());
         }
-        self.discard(&topic_name::retry_topic(&pair.group), Owner::Pull(Some(Arc::clone(&pair.topic))), queues);
+        self.discard(&topic_name::retry_topic(&topic_group.group), RetryOwner::Pull(Some(Arc::clone(&topic_group.topic))), queues);
     }
 
     /// A topic is about to be deleted. Returns the topics to delete: as a rule, itself and its POP retry topics.
-    pub fn deleting_topic(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
+    pub fn before_topic_deletion(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
         if has_pull_group(self.catalogue, self.offsets, topic) && self.has_pop_consumers(topic) {
             tracing::info!(broker = %self.turn.identity, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries are discarded");
-            self.update(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
-            self.discard(topic, Owner::Pull(None), None);
+            self.update_topic(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
+            self.discard(topic, RetryOwner::Pull(None), None);
             return Vec::new();
         }
         let groups: BTreeSet<_> = self.offsets.readers_of(topic).cloned().collect();
         for group in &groups {
-            self.discard(&topic_name::retry_topic(group), Owner::Pull(Some(Arc::clone(topic))), None);
+            self.discard(&topic_name::retry_topic(group), RetryOwner::Pull(Some(Arc::clone(topic))), None);
         }
-        let mut pairs = self.pairs_with_retry_topic(|(_, popped)| *popped == **topic);
-        pairs.extend(groups.into_iter().map(|group| TopicGroup { topic: Arc::clone(topic), group }));
-        [vec![Arc::clone(topic)], self.remove_pop_retries(&pairs)].concat()
+        let mut topic_groups = self.topic_groups_with_retry_topic(|(_, owner_topic)| *owner_topic == **topic);
+        topic_groups.extend(groups.into_iter().map(|group| TopicGroup { topic: Arc::clone(topic), group }));
+        [vec![Arc::clone(topic)], self.remove_pop_retries(&topic_groups)].concat()
     }
 
     /// A group is about to be deleted. Returns the retry topics to delete with it. A group that keeps its offsets keeps its retries too.
-    pub fn deleting_group(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
-        self.pops.group_gone(group, keeps_offsets);
-        let own: Arc<str> = topic_name::retry_topic(group).into();
-        if self.has_pop_consumers(&own) {
-            self.update(&own, |config| {
+    pub fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
+        self.pops.on_group_deleted(group, keeps_offsets);
+        let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
+        if self.has_pop_consumers(&pull_retry_topic) {
+            self.update_topic(&pull_retry_topic, |config| {
                 drop(config.attributes.insert(PULL_GROUP_DELETED.to_owned(), "true".to_owned()))
             });
         }
         if keeps_offsets {
             return Vec::new();
         }
-        self.discard(&own, Owner::Pull(None), None);
-        let mut pairs = self.pairs_with_retry_topic(|(popping, _)| *popping == **group);
+        self.discard(&pull_retry_topic, RetryOwner::Pull(None), None);
+        let mut topic_groups = self.topic_groups_with_retry_topic(|(owner_group, _)| *owner_group == **group);
         let topics = self.offsets.topics_of(group);
-        pairs.extend(topics.map(|topic| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) }));
-        self.remove_pop_retries(&pairs)
+        topic_groups.extend(topics.map(|topic| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) }));
+        self.remove_pop_retries(&topic_groups)
     }
 
     /// Offsets do not name all of them: a group that was deleted by an older release has left its retry topics behind.
-    fn pairs_with_retry_topic(&self, is_wanted: impl Fn((&str, &str)) -> bool) -> BTreeSet<TopicGroup> {
-        let all = self.catalogue.topics.names().flat_map(|name| splits(name));
-        all.filter(|split| is_wanted(*split)).map(pair_of).collect()
+    fn topic_groups_with_retry_topic(&self, is_wanted: impl Fn((&str, &str)) -> bool) -> BTreeSet<TopicGroup> {
+        let all = self.catalogue.topics.names().flat_map(|name| possible_owners(name));
+        all.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
 
     /// Returns the retry topics that only these pairs use, and discards their retries in the others.
-    fn remove_pop_retries(&mut self, pairs: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
+    fn remove_pop_retries(&mut self, topic_groups: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
         let mut unused = Vec::new();
-        for pair in pairs {
-            for retry_topic in self.pop_retry_topics(pair) {
-                match self.is_shared(&retry_topic, pair) {
-                    true => self.discard_pop_retries(&retry_topic, &pair.group, None),
+        for topic_group in topic_groups {
+            for retry_topic in self.pop_retry_topics(topic_group) {
+                match self.is_shared(&retry_topic, topic_group) {
+                    true => self.discard_pop_retries(&retry_topic, &topic_group.group, None),
                     false => unused.push(retry_topic),
                 }
             }
@@ -156,30 +156,30 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// Whether anybody but `pair` may have retries in the topic.
-    fn is_shared(&self, retry_topic: &Arc<str>, pair: &TopicGroup) -> bool {
+    fn is_shared(&self, retry_topic: &Arc<str>, topic_group: &TopicGroup) -> bool {
         let may_pop = |other: TopicGroup| {
             self.catalogue.topics.get(&other.topic).is_some()
-                && (self.catalogue.groups.get(&other.group).is_some() || self.offsets.has(&other))
+                && (self.catalogue.groups.get(&other.group).is_some() || self.offsets.contains(&other))
         };
         has_pull_group(self.catalogue, self.offsets, retry_topic)
-            || splits(retry_topic).map(pair_of).filter(|other| other != pair).any(may_pop)
+            || possible_owners(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
     }
 
     /// Whether a group consumes a topic whose POP retry topic has this name.
     fn has_pop_consumers(&self, retry_topic: &str) -> bool {
-        splits(retry_topic).any(|split| self.offsets.has(&pair_of(split)))
+        possible_owners(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
     }
 
     /// The POP retry topics of a pair that exist, in both forms. One that a crash has left in the log and not in the table is listed again.
-    fn pop_retry_topics(&mut self, pair: &TopicGroup) -> Vec<Arc<str>> {
-        let names = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&pair.topic, &pair.group));
+    fn pop_retry_topics(&mut self, topic_group: &TopicGroup) -> Vec<Arc<str>> {
+        let names = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
         let existing = names.iter().filter_map(|name| {
             let exists =
                 self.catalogue.topics.get(name).is_some() || self.turn.view.queue_range(name, QueueId(0)).max.0 > 0;
-            if !exists || self.catalogue.is_closed(self.turn, name) {
+            if !exists || self.catalogue.is_being_deleted(self.turn, name) {
                 return None;
             }
-            self.catalogue.topics.ensure(self.turn.time.wall, name, 1, false, 0).map(|(name, _)| name)
+            self.catalogue.topics.get_or_create(self.turn.time.wall, name, 1, false, 0).map(|(name, _)| name)
         });
         existing.collect()
     }
@@ -190,19 +190,19 @@ impl<'a> RetryTopics<'a> {
         for id in self.offsets.queues_of(&stored).into_iter().filter(|_| queues.is_none()) {
             let end = self.turn.view.queue_range(retry_topic, id).max;
             self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
-            self.pops.group_reset(retry_topic, group, id, QueueOffset(0));
+            self.pops.on_offset_reset(retry_topic, group, id, QueueOffset(0));
         }
-        self.discard(retry_topic, Owner::Pop(Arc::clone(group)), queues);
+        self.discard(retry_topic, RetryOwner::Pop(Arc::clone(group)), queues);
     }
 
     /// Discards the retries that are in the log now.
-    fn discard(&mut self, retry_topic: &str, owner: Owner, queues: Option<Range<i32>>) {
+    fn discard(&mut self, retry_topic: &str, owner: RetryOwner, queues: Option<Range<i32>>) {
         let turn = self.turn;
         let (log_start, end) = turn.view.log_range();
         let discard = Discard { owner, queues, end, time: turn.time.wall };
         // In a DLedger group the topic's settings have to fit into one message.
         let bytes_max = ATTRIBUTE_BYTES_MAX.min(turn.config.store.max_message_bytes / 2);
-        self.update(retry_topic, |config| {
+        self.update_topic(retry_topic, |config| {
             let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);
             if evicted > 0 {
                 tracing::warn!(broker = %turn.identity, topic = retry_topic, evicted,
@@ -212,11 +212,11 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// Changes a topic, if it exists.
-    fn update(&mut self, name: &str, change: impl FnOnce(&mut TopicConfig)) {
-        let Some((_, known)) = self.catalogue.topics.get(name) else { return };
-        let mut config = (**known).clone();
+    fn update_topic(&mut self, name: &str, change: impl FnOnce(&mut TopicConfig)) {
+        let Some((_, current)) = self.catalogue.topics.get(name) else { return };
+        let mut config = (**current).clone();
         change(&mut config);
-        if config != **known {
+        if config != **current {
             self.catalogue.topics.put(self.turn.time.wall, config);
         }
     }

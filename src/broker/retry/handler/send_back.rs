@@ -19,7 +19,7 @@ use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::delay::handler::escape;
-use crate::broker::send::handler::delay;
+use crate::broker::send::handler::apply_delay_level;
 use crate::broker::send::property_limit;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendBackRequest;
@@ -40,13 +40,13 @@ const FIRST_RETRY_LEVEL: i32 = 3;
 #[derive(Debug)]
 pub struct SendBack {
     to: RequestId,
-    at: PhysicalOffset,
+    physical_offset: PhysicalOffset,
     group: Arc<str>,
     retry_queues: i32,
     retry_queue: QueueId,
     unit_mode: bool,
     delay_level: i32,
-    tries_max: i32,
+    max_reconsume_times: i32,
 }
 
 impl SendBack {
@@ -56,8 +56,8 @@ impl SendBack {
     }
 
     /// The delay level after so many tries: the client's, or each time the next one.
-    fn level_after(&self, tried: i32) -> i32 {
-        if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(tried) } else { self.delay_level }
+    fn delay_level_for(&self, reconsume_times: i32) -> i32 {
+        if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(reconsume_times) } else { self.delay_level }
     }
 }
 
@@ -70,20 +70,20 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendBackRequest::decode(&command.ext)?;
-        let (group, settings) = self.catalogue.group_in_use(&self.turn, header.group)?;
+        let (group, settings) = self.metadata.require_group(&self.turn, header.group)?;
         if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
             actions.push(Action::Reply { to, response: crate::broker::engine::request::ok() });
             return Ok(());
         }
         let send_back = SendBack {
             to,
-            at: header.offset,
+            physical_offset: header.offset,
             group,
             retry_queues: settings.retry_queue_nums,
             retry_queue: self.next_queue(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
-            tries_max: crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings),
+            max_reconsume_times: crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings),
         };
         actions.push(Action::ReadRecord { at: header.offset, then: AfterRecord::SendBack(Box::new(send_back)) });
         Ok(())
@@ -99,10 +99,10 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
     if turn.is_slave() {
         return Ok(name.into());
     }
-    catalogue.check_open(turn, &name)?;
+    catalogue.check_not_being_deleted(turn, &name)?;
     let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
     let (retry_topic, config) =
-        catalogue.topics.ensure(turn.time.wall, &name, send_back.retry_queues, false, sys_flag).ok_or(TOPICS_FULL)?;
+        catalogue.topics.get_or_create(turn.time.wall, &name, send_back.retry_queues, false, sys_flag).ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
     }
@@ -110,7 +110,7 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
 }
 
 /// The message was found; its copy goes to the retry or the dead letter topic.
-pub(in crate::broker) fn send_back_found(
+pub(in crate::broker) fn on_send_back_record(
     catalogue: &mut Catalogue,
     schedule: &Schedule,
     leadership: &Leadership,
@@ -119,7 +119,7 @@ pub(in crate::broker) fn send_back_found(
     record: Option<Bytes>,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    let missing = || Error::MessageNotFound { offset: send_back.at };
+    let missing = || Error::MessageNotFound { offset: send_back.physical_offset };
     let record = record.ok_or_else(missing)?;
     let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| missing())?;
     // A late retry would look like one of a new topic with that name.
@@ -138,21 +138,21 @@ pub(in crate::broker) fn send_back_found(
         properties::set(&mut properties, key::ORIGIN_MESSAGE_ID, &id);
     }
     properties::set(&mut properties, key::WAIT_STORE_MSG_OK, "false");
-    let original: Arc<str> = properties::get(&properties, key::RETRY_TOPIC).unwrap_or_default().into();
-    let dead = message.reconsume_times >= send_back.tries_max || send_back.delay_level < 0;
-    let (mut topic, mut queue, level) = if dead {
+    let original_topic: Arc<str> = properties::get(&properties, key::RETRY_TOPIC).unwrap_or_default().into();
+    let is_dead_letter = message.reconsume_times >= send_back.max_reconsume_times || send_back.delay_level < 0;
+    let (mut topic, mut queue, level) = if is_dead_letter {
         properties::remove(&mut properties, key::DELAY_TIME_LEVEL);
-        let topic = dead_letter_of(catalogue, turn, &send_back.group);
-        (topic.inspect_err(|error| warn_of_dead_letter(turn, &original, &send_back.group, error))?, QueueId(0), 0)
+        let topic = dead_letter_topic(catalogue, turn, &send_back.group);
+        (topic.inspect_err(|error| warn_dead_letter_failed(turn, &original_topic, &send_back.group, error))?, QueueId(0), 0)
     } else {
-        let level = send_back.level_after(message.reconsume_times);
+        let level = send_back.delay_level_for(message.reconsume_times);
         if !topic_name::is_retry(message.topic) {
             properties::set(&mut properties, key::ORIGIN_QUEUE_ID, &message.queue_id.to_string());
         }
         properties::set(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
         (retry_topic(catalogue, turn, send_back)?, send_back.retry_queue, level)
     };
-    delay(schedule, level, &mut topic, &mut queue, &mut properties);
+    apply_delay_level(schedule, level, &mut topic, &mut queue, &mut properties);
     let mut copy = NewMessage {
         topic,
         queue,
@@ -166,24 +166,24 @@ pub(in crate::broker) fn send_back_found(
         properties: properties.into(),
         body: record.slice_ref(message.body),
     };
-    if !property_limit::fit(&mut copy) {
+    if !property_limit::shrink_to_limit(&mut copy) {
         // Bytes that are not UTF-8 have grown in the conversion to text.
         copy.properties = record.slice_ref(message.properties);
     }
     let (to, group) = (send_back.to, Arc::clone(&send_back.group));
     if turn.is_slave() {
-        actions.push(escape(catalogue, copy, AfterEscape::SendBack { to, group, topic: original, dead }));
+        actions.push(escape(catalogue, copy, AfterEscape::SendBack { to, group, topic: original_topic, is_dead_letter }));
         return Ok(());
     }
     // The consumer's offset passes the message next, and may reach the next master sooner than this copy.
-    let goal = leadership.goal(turn, leadership.replica().is_some())?;
-    let then = AfterAppend::SendBack { to, group, topic: original, dead, goal };
+    let goal = leadership.durability_goal(turn, leadership.replica().is_some())?;
+    let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability: goal };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
 }
 
 /// Clients repeat a failed dead letter silently, so the operator has to hear of it from the broker.
-pub(in crate::broker) fn warn_of_dead_letter(turn: &Turn, topic: &str, group: &str, error: &Error) {
+pub(in crate::broker) fn warn_dead_letter_failed(turn: &Turn, topic: &str, group: &str, error: &Error) {
     tracing::warn!(
         broker = %turn.identity, topic, group, %error,
         "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later attempt succeeds"
@@ -191,7 +191,7 @@ pub(in crate::broker) fn warn_of_dead_letter(turn: &Turn, topic: &str, group: &s
 }
 
 /// The dead letter topic of a group; a slave makes none, as above.
-fn dead_letter_of(catalogue: &mut Catalogue, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
+fn dead_letter_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str) -> Result<Arc<str>, Error> {
     if turn.is_slave() {
         return Ok(topic_name::dlq_topic(group).into());
     }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::Shell;
+use super::ActorHost;
 use crate::broker::engine::request::RequestId;
 use crate::broker::engine::scan::Scan;
-use crate::remoting::{Charge, Connection, ConnectionId, ReadPermit, ReplySlot};
+use crate::remoting::{OutboundCharge, Connection, ConnectionId, ReadPermit, ReplySlot};
 
 #[derive(Default)]
 pub(super) struct Backpressure {
@@ -21,53 +21,53 @@ pub(super) struct Backpressure {
     /// first.
     permits: HashMap<ConnectionId, ReadPermit>,
     /// For the messages that this turn makes into responses.
-    read: Vec<Charge>,
+    turn_charges: Vec<OutboundCharge>,
     /// For responses that wait for the log.
-    waiting: HashMap<RequestId, Charge>,
+    response_charges: HashMap<RequestId, OutboundCharge>,
 }
 
 impl Backpressure {
-    pub(super) fn relieved(&mut self, connection: ConnectionId, permit: Option<ReadPermit>) {
+    pub(super) fn on_congestion_cleared(&mut self, connection: ConnectionId, permit: Option<ReadPermit>) {
         self.congested.remove(&connection);
         self.permits.extend(permit.map(|permit| (connection, permit)));
     }
 
-    pub(super) fn keep_for_turn(&mut self, charges: Vec<Charge>) {
-        self.read.extend(charges);
+    pub(super) fn keep_for_turn(&mut self, charges: Vec<OutboundCharge>) {
+        self.turn_charges.extend(charges);
     }
 
-    pub(super) fn answered(&mut self, request: RequestId) {
-        self.waiting.remove(&request);
+    pub(super) fn on_response_sent(&mut self, request: RequestId) {
+        self.response_charges.remove(&request);
     }
 
     pub(super) fn end_turn(&mut self) {
         self.permits.clear();
-        self.read.clear();
+        self.turn_charges.clear();
     }
 }
 
-impl Shell {
+impl ActorHost {
     pub(super) fn scan(&mut self, scan: Arc<dyn Scan>) {
         let recipients = scan.recipients();
         if recipients.is_empty() {
-            return self.parts.readers.scan(scan);
+            return self.resources.readers.scan(scan);
         }
         let with_permit = |id| Some((self.connections.get(&id)?.clone(), self.backpressure.permits.remove(&id)));
         let recipients = recipients.into_iter().filter_map(with_permit).collect();
-        self.parts.readers.scan_for(scan, recipients);
+        self.resources.readers.scan_for(scan, recipients);
     }
 
-    pub(super) fn await_relief(&mut self, congested: Vec<Connection>) {
+    pub(super) fn await_capacity(&mut self, congested: Vec<Connection>) {
         for connection in congested {
             if self.backpressure.congested.insert(connection.id()) {
-                self.parts.readers.await_relief(connection);
+                self.resources.readers.await_capacity(connection);
             }
         }
     }
 
     pub(super) fn charge_response(&mut self, to: RequestId, bytes: usize) {
         if let Some(connection) = self.slots.get(&to).and_then(ReplySlot::connection) {
-            self.backpressure.waiting.insert(to, connection.charge(bytes));
+            self.backpressure.response_charges.insert(to, connection.charge(bytes));
         }
     }
 }

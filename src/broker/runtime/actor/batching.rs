@@ -8,30 +8,30 @@
 use crate::remoting::ConnectionId;
 
 /// Requests of one look.
-const WINDOW: u32 = 32;
+const WINDOW_REQUESTS: u32 = 32;
 /// Connections among them that make a crowd.
-const DENSE: u32 = 4;
+const MANY_CONNECTIONS: u32 = 4;
 
 /// How many connections the latest requests came from.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
+pub(super) struct RecentConnections {
     /// One bit per connection, by its number modulo 64.
-    seen: u64,
+    connection_bits: u64,
     requests: u32,
-    dense: bool,
+    has_many: bool,
 }
 
-impl Crowd {
-    pub(super) fn saw(&mut self, connection: ConnectionId) {
-        self.seen |= 1 << (connection.0 % 64);
+impl RecentConnections {
+    pub(super) fn record_request(&mut self, connection: ConnectionId) {
+        self.connection_bits |= 1 << (connection.0 % 64);
         self.requests += 1;
-        if self.requests == WINDOW {
-            *self = Crowd { dense: self.seen.count_ones() >= DENSE, ..Crowd::default() };
+        if self.requests == WINDOW_REQUESTS {
+            *self = RecentConnections { has_many: self.connection_bits.count_ones() >= MANY_CONNECTIONS, ..RecentConnections::default() };
         }
     }
 
-    pub(super) fn is_dense(&self) -> bool {
-        self.dense
+    pub(super) fn has_many(&self) -> bool {
+        self.has_many
     }
 }
 
@@ -39,14 +39,14 @@ impl Crowd {
 mod tests {
     use super::*;
 
-    fn check(connections: impl IntoIterator<Item = u64>, dense: bool) {
-        let mut crowd = Crowd::default();
-        connections.into_iter().for_each(|connection| crowd.saw(ConnectionId(connection)));
-        assert_eq!(crowd.is_dense(), dense, "{crowd:?}");
+    fn check(connections: impl IntoIterator<Item = u64>, has_many: bool) {
+        let mut crowd = RecentConnections::default();
+        connections.into_iter().for_each(|connection| crowd.record_request(ConnectionId(connection)));
+        assert_eq!(crowd.has_many(), has_many, "{crowd:?}");
     }
 
     #[test]
-    fn four_connections_among_the_latest_requests_are_a_crowd() {
+    fn four_connections_in_a_window_count_as_many() {
         check([], false);
         check((0..31).map(|number| number % 16), false);
         check((0..32).map(|number| number % 16), true);

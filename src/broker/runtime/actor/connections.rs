@@ -8,21 +8,21 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::hash_map::Entry;
 
-use super::{Actor, Shell};
+use super::{Actor, ActorHost};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Input;
 use crate::remoting::{Connection, ConnectionId};
 
-impl Shell {
+impl ActorHost {
     /// Enters the connection of a request; says which it is when it has ended and is not entered.
-    pub(super) fn has_ended(&mut self, connection: Connection) -> Option<ConnectionId> {
+    pub(super) fn register_or_report_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
         let id = connection.id();
         match self.connections.entry(id) {
             // Should it have ended, the news come after this request.
             Entry::Occupied(_) => None,
             Entry::Vacant(_) if connection.is_closed() => Some(id),
-            Entry::Vacant(place) => {
-                place.insert(connection);
+            Entry::Vacant(entry) => {
+                entry.insert(connection);
                 None
             }
         }
@@ -31,22 +31,22 @@ impl Shell {
 
 impl Actor {
     /// Nothing of these connections is left.
-    pub(super) fn closed(&mut self, connections: &[ConnectionId]) {
+    pub(super) fn on_connections_closed(&mut self, connections: &[ConnectionId]) {
         for connection in connections {
-            self.shell.connections.remove(connection);
-            self.inputs.push(Input::Event(Event::Closed(*connection)));
+            self.host.connections.remove(connection);
+            self.inputs.push(Input::Event(Event::ConnectionClosed(*connection)));
         }
     }
 
     /// Finds the connections that have ended when their news had no room.
-    pub(super) fn look_for_closed(&mut self) {
-        let missed = &self.shell.parts.missed;
-        if !missed.load(Ordering::Relaxed) || !missed.swap(false, Ordering::Acquire) {
+    pub(super) fn sweep_closed_connections(&mut self) {
+        let missed_closes = &self.host.resources.missed_closes;
+        if !missed_closes.load(Ordering::Relaxed) || !missed_closes.swap(false, Ordering::Acquire) {
             return;
         }
-        let ended = self.shell.connections.iter().filter(|(_, connection)| connection.is_closed());
-        let ended: Vec<ConnectionId> = ended.map(|(id, _)| *id).collect();
-        tracing::info!(broker = %self.shell.parts.owner, connections = ended.len(), "many connections have closed");
-        self.closed(&ended);
+        let closed = self.host.connections.iter().filter(|(_, connection)| connection.is_closed());
+        let closed: Vec<ConnectionId> = closed.map(|(id, _)| *id).collect();
+        tracing::info!(broker = %self.host.resources.owner, connections = closed.len(), "many connections have closed");
+        self.on_connections_closed(&closed);
     }
 }

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use super::Shell;
+use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::controller_mode::{Replica, ReplicaFile};
 use crate::broker::ha::upstream::Upstream;
 use crate::env::Disk;
 use crate::protocol::raft::Term;
-use crate::replication::following::Leader;
+use crate::replication::following::LeaderEndpoint;
 
-impl Shell {
+impl ActorHost {
     pub(super) fn save_replica_file(&mut self, file: ReplicaFile, path: PathBuf, content: Option<String>) {
         let write = move |disk: &dyn Disk| {
             let done = match content {
@@ -20,24 +20,24 @@ impl Shell {
             };
             done.map_err(|error| format!("{}: {error}", path.display()))
         };
-        self.write(write, move |result| Event::ReplicaFileSaved { file, result });
+        self.queue_write(write, move |result| Event::ReplicaFileSaved { file, result });
     }
 
     pub(super) fn follow_master(&self, term: Term, master: Upstream) {
-        let leader = Leader { term: Some(term), ..master.leader() };
-        self.parts.leader.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
+        let leader = LeaderEndpoint { term: Some(term), ..master.leader() };
+        self.resources.leader.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
         self.follow_leader(master);
     }
 
     /// Tells the container what the replica is, and when it has handed over.
-    pub(super) fn tell_replica_status(&mut self, core: &Core) {
-        if let Some(done) = self.handing_over.take_if(|_| core.leadership.replica().is_none_or(Replica::has_left)) {
+    pub(super) fn publish_replica_status(&mut self, core: &Core) {
+        if let Some(done) = self.handover_waiter.take_if(|_| core.ha.replica().is_none_or(Replica::is_ready_to_stop)) {
             let _gone = done.send(());
         }
-        let Some(status) = core.leadership.replica().map(Replica::status) else { return };
-        if self.parts.replica_status.borrow().as_ref() != Some(&status) {
-            tracing::info!(broker = %self.parts.owner, "{status}");
-            self.parts.replica_status.send_replace(Some(status));
+        let Some(status) = core.ha.replica().map(Replica::status) else { return };
+        if self.resources.replica_status.borrow().as_ref() != Some(&status) {
+            tracing::info!(broker = %self.resources.owner, "{status}");
+            self.resources.replica_status.send_replace(Some(status));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::Shell;
+use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::dledger::RaftStatus;
@@ -12,7 +12,7 @@ use crate::broker::ha::upstream::Upstream;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::{Envelope, MemberId, Message, Term};
 use crate::raft::{self, HardState};
-use crate::replication::following::Leader;
+use crate::replication::following::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// Envelopes taken out of the mailbox at a time.
@@ -23,28 +23,28 @@ pub type LocalLinks = BTreeMap<MemberId, LocalLink>;
 
 /// Whom the log follows.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Followed {
+pub(super) struct FollowedLeader {
     term: Option<Term>,
     leader: Option<MemberId>,
-    requests: Option<SocketAddr>,
+    request_address: Option<SocketAddr>,
 }
 
-impl Shell {
-    pub(super) fn post(&self, core: &Core, to: MemberId, message: Message) {
-        let Some(member) = core.leadership.in_group() else { return };
+impl ActorHost {
+    pub(super) fn send_raft_message(&self, core: &Core, to: MemberId, message: Message) {
+        let Some(member) = core.ha.dledger_member() else { return };
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
         // An envelope that is lost is said again or is too late; a full mailbox must not hold the broker up.
-        if let Err(refused) = self.parts.envelopes.try_send(envelope) {
-            tracing::debug!(broker = %self.parts.owner, %to, %refused, "envelope not sent");
+        if let Err(refused) = self.resources.envelopes.try_send(envelope) {
+            tracing::debug!(broker = %self.resources.owner, %to, %refused, "envelope not sent");
         }
     }
 
     /// Writes `raftState`. There is no version before that could be taken for it.
-    pub(super) fn save_state(&mut self, hard: HardState) {
-        let (path, content) = (self.parts.state_file.clone(), hard.to_file().into_bytes());
-        self.replace(path, content, None, move |result| {
+    pub(super) fn save_raft_state(&mut self, hard_state: HardState) {
+        let (path, content) = (self.resources.raft_state_file.clone(), hard_state.to_file().into_bytes());
+        self.replace_file(path, content, None, move |result| {
             Event::Raft(match result {
-                Ok(()) => raft::Event::Saved { hard },
+                Ok(()) => raft::Event::Saved { hard_state },
                 Err(reason) => raft::Event::SaveFailed { reason },
             })
         });
@@ -56,48 +56,48 @@ impl Shell {
         core: &Core,
         term: Term,
         leader: Option<MemberId>,
-        requests: Option<SocketAddr>,
+        request_address: Option<SocketAddr>,
     ) {
-        self.followed = Followed { term: Some(term), leader, requests };
-        self.follow_again(core);
+        self.followed = FollowedLeader { term: Some(term), leader, request_address };
+        self.refresh_upstream(core);
     }
 
     /// The links' tasks see it at once when that is another place than before.
-    pub(super) fn follow_again(&self, core: &Core) {
-        let Followed { term, leader, requests } = self.followed;
+    pub(super) fn refresh_upstream(&self, core: &Core) {
+        let FollowedLeader { term, leader, request_address } = self.followed;
         let Some(config) = &core.turn.config.dledger else { return };
         let address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
-        let local_link = leader.and_then(|leader| self.parts.local_links.borrow().get(&leader).cloned());
-        let leader = Leader { address: address.clone(), local_link, term };
-        self.parts.leader.send_if_modified(|known| {
-            let is_news = *known != leader;
-            *known = leader;
-            is_news
+        let local_link = leader.and_then(|leader| self.resources.local_links.borrow().get(&leader).cloned());
+        let leader = LeaderEndpoint { address: address.clone(), local_link, term };
+        self.resources.leader.send_if_modified(|current| {
+            let is_changed = *current != leader;
+            *current = leader;
+            is_changed
         });
         // Tables are fetched where the leader takes requests.
-        let tables = Upstream { address: requests.map(|at| at.to_string()), ha_address: address, local_link: None };
-        self.parts.upstream.send_if_modified(|known| {
-            let is_news = *known != tables;
-            *known = tables;
-            is_news
+        let upstream = Upstream { address: request_address.map(|at| at.to_string()), ha_address: address, local_link: None };
+        self.resources.upstream.send_if_modified(|current| {
+            let is_changed = *current != upstream;
+            *current = upstream;
+            is_changed
         });
     }
 
     /// What the container is told, and woken for when more has changed than the commit offset.
-    pub(super) fn tell_raft_status(&self, core: &Core) {
-        let status = core.leadership.raft_status();
-        self.parts.raft_status.send_if_modified(|known| {
+    pub(super) fn publish_raft_status(&self, core: &Core) {
+        let status = core.ha.raft_status();
+        self.resources.raft_status.send_if_modified(|current| {
             let without_commit = |status: RaftStatus| RaftStatus { committed: PhysicalOffset(0), ..status };
-            let is_news = known.map(without_commit) != status.map(without_commit);
+            let is_changed = current.map(without_commit) != status.map(without_commit);
             // Whoever looks sees the newest, though nobody is woken for a commit.
-            *known = status;
-            is_news
+            *current = status;
+            is_changed
         });
     }
 }
 
 /// Whether the event is the end of a write of a file.
-pub(super) fn ends_write(event: &Event) -> bool {
+pub(super) fn is_write_completion(event: &Event) -> bool {
     matches!(
         event,
         Event::Persisted { .. }

@@ -6,42 +6,42 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Inbound, Shell};
+use super::{Inbound, ActorHost};
 use crate::broker::engine::event::Event;
-use crate::broker::engine::machine::Before;
+use crate::broker::engine::machine::PrePersistHook;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
 use crate::env::{Disk, Job};
 
-impl Shell {
-    pub(super) fn write_table(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<Before>) {
-        let path = self.parts.config_folder.join(file.file_name());
+impl ActorHost {
+    pub(super) fn write_metadata_file(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>) {
+        let path = self.resources.config_dir.join(file.file_name());
         let backup = path.with_added_extension("bak");
         let write = move |disk: &dyn Disk| {
-            if let Some(before) = before {
-                before(disk).map_err(|error| error.to_string())?;
+            if let Some(pre_persist) = pre_persist {
+                pre_persist(disk).map_err(|error| error.to_string())?;
             }
             disk.replace(&path, &content, Some(&backup)).map_err(|error| error.to_string())
         };
-        self.write(write, move |result| Event::Persisted { file, result });
+        self.queue_write(write, move |result| Event::Persisted { file, result });
     }
 
     /// Writes the epochs of the log.
     pub(super) fn save_epochs(&mut self, content: String) {
-        let path = self.parts.epoch_file.clone();
+        let path = self.resources.epoch_file.clone();
         let backup = path.with_added_extension("bak");
-        self.replace(path, content.into_bytes(), Some(backup), |result| Event::EpochsSaved { result });
+        self.replace_file(path, content.into_bytes(), Some(backup), |result| Event::EpochsSaved { result });
     }
 
     /// Writes which slaves this master has.
     pub(super) fn save_slaves(&mut self, content: String) {
-        let path = self.parts.slaves_file.clone();
-        self.replace(path, content.into_bytes(), None, |result| Event::SlavesSaved { result });
+        let path = self.resources.slaves_file.clone();
+        self.replace_file(path, content.into_bytes(), None, |result| Event::SlavesSaved { result });
     }
 
     /// Replaces a file; the one before stays under the name `backup`.
-    pub(super) fn replace(
+    pub(super) fn replace_file(
         &mut self,
         path: PathBuf,
         content: Vec<u8>,
@@ -49,72 +49,72 @@ impl Shell {
         then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
         let write = move |disk: &dyn Disk| disk.replace(&path, &content, backup.as_deref());
-        self.write(move |disk| write(disk).map_err(|error| error.to_string()), then);
+        self.queue_write(move |disk| write(disk).map_err(|error| error.to_string()), then);
     }
 
-    pub(super) fn write(
+    pub(super) fn queue_write(
         &mut self,
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
         then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
-        let (disk, results) = (Arc::clone(&self.parts.env.disk), self.parts.results.clone());
+        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         self.jobs.push_back(Box::new(move || {
-            let mut report = Report::to(results);
+            let mut guard = CompletionGuard::new(results);
             let result = write(&*disk);
-            report.send(Inbound::Event(then(result)));
+            guard.send(Inbound::Event(then(result)));
         }));
     }
 
     /// Writes the broker's own properties file.
-    pub(super) fn rewrite(&mut self, path: PathBuf, changes: Vec<Change>) {
-        let (disk, results) = (Arc::clone(&self.parts.env.disk), self.parts.results.clone());
+    pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
+        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         self.jobs.push_back(Box::new(move || {
-            let mut report = Report::to(results);
+            let mut guard = CompletionGuard::new(results);
             let result = rewrite_file(&*disk, &path, &changes);
             let result = result.map_err(|error| format!("{}: {error}", path.display()));
-            report.send(Inbound::Event(Event::ConfigWritten { result }));
+            guard.send(Inbound::Event(Event::ConfigWritten { result }));
         }));
     }
 
     /// Hands jobs to the pool; what it does not take waits for the next round.
     pub(super) fn submit_jobs(&mut self) {
         while let Some(job) = self.jobs.pop_front() {
-            if let Err(refused) = self.parts.share.submit(job) {
+            if let Err(refused) = self.resources.io_share.submit(job) {
                 self.jobs.push_front(refused.job);
                 return;
             }
-            self.under_way += 1;
+            self.jobs_in_flight += 1;
         }
     }
 
     /// A job of the store as the pool runs it. Syncs of the log go together with those of other brokers.
     pub(super) fn pool_job(&self, job: crate::store::Job) -> Job {
-        let (disk, results) = (Arc::clone(&self.parts.env.disk), self.parts.results.clone());
+        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         if job.device().is_none() {
             return Box::new(move || {
-                let mut report = Report::to(results);
-                report.send(Inbound::Job(job.run(&*disk)));
+                let mut guard = CompletionGuard::new(results);
+                guard.send(Inbound::Job(job.run(&*disk)));
             });
         }
-        let (clock, stages) = (Arc::clone(&self.parts.env.clock), Arc::clone(&self.parts.stages));
-        let ordered = clock.monotonic();
-        self.parts.device.job(Box::new(move |is_durable| {
-            let mut report = Report::to(results);
-            let done = if is_durable { job.synced() } else { job.run(&*disk) };
-            stages.flush.time(clock.monotonic().saturating_sub(ordered));
-            report.send(Inbound::Job(done));
+        let (clock, stages) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stages));
+        let queued_at = clock.monotonic();
+        self.resources.device.job(Box::new(move |is_durable| {
+            let mut guard = CompletionGuard::new(results);
+            let done = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
+            stages.flush.record_duration(clock.monotonic().saturating_sub(queued_at));
+            guard.send(Inbound::Job(done));
         }))
     }
 }
 
 /// Reports a job's result, or on drop that there will be none because the job panicked.
-struct Report {
+struct CompletionGuard {
     results: Option<Sender<Inbound>>,
 }
 
-impl Report {
-    fn to(results: Sender<Inbound>) -> Report {
-        Report { results: Some(results) }
+impl CompletionGuard {
+    fn new(results: Sender<Inbound>) -> CompletionGuard {
+        CompletionGuard { results: Some(results) }
     }
 
     fn send(&mut self, inbound: Inbound) {
@@ -125,7 +125,7 @@ impl Report {
     }
 }
 
-impl Drop for Report {
+impl Drop for CompletionGuard {
     fn drop(&mut self) {
         self.send(Inbound::JobLost);
     }

@@ -11,106 +11,106 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::Shell;
+use super::ActorHost;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Input;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::runtime::readers::ReadAtOnce;
+use crate::broker::runtime::readers::InlineRead;
 use crate::protocol::command::Command;
-use crate::remoting::{ReplySlot, Unsent};
+use crate::remoting::{ReplySlot, UnsentResponse};
 
 /// A turn with more requests is busy.
 const REQUESTS_MAX: usize = 2;
 /// The same while they come from a few connections: as few writes carry all answers.
-const REQUESTS_OF_FEW_MAX: usize = 32;
+const FEW_CONNECTIONS_REQUESTS_MAX: usize = 32;
 /// And so is one that gives so many answers more than it has requests.
-const MORE_ANSWERS_MAX: usize = 3;
+const EXTRA_RESPONSES_MAX: usize = 3;
 
 /// While a write of the log takes longer, other brokers miss this thread.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// For so long after one another thread is there for them during each write.
-const WARY: Duration = Duration::from_secs(10);
+const SLOW_WRITE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// What a quiet turn has brought.
 #[derive(Default)]
-pub(super) struct Quiet {
-    is_quiet: bool,
+pub(super) struct LowLoadPath {
+    is_active: bool,
     /// The disk was slow a moment ago, and may be so again.
-    wary_until: Duration,
-    answers: Vec<Unsent>,
-    answers_max: usize,
+    cooldown_until: Duration,
+    responses: Vec<UnsentResponse>,
+    responses_max: usize,
     /// What has come of reads: the machine hears of it in the same turn.
-    news: VecDeque<Event>,
+    events: VecDeque<Event>,
 }
 
-impl Quiet {
+impl LowLoadPath {
     /// A turn begins.
-    pub(super) fn begin(&mut self, requests: usize, is_crowded: bool) {
-        self.is_quiet = requests <= if is_crowded { REQUESTS_MAX } else { REQUESTS_OF_FEW_MAX };
-        self.answers_max = requests.max(1) + MORE_ANSWERS_MAX;
+    pub(super) fn begin_turn(&mut self, requests: usize, has_many_connections: bool) {
+        self.is_active = requests <= if has_many_connections { REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
+        self.responses_max = requests.max(1) + EXTRA_RESPONSES_MAX;
     }
 
-    pub(super) fn is_quiet(&self) -> bool {
-        self.is_quiet
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
     }
 
     /// Whether the log may be written while no other thread serves the sockets.
-    pub(super) fn may_write_alone(&self, now: Duration) -> bool {
-        self.is_quiet && now >= self.wary_until
+    pub(super) fn may_block_in_place(&self, now: Duration) -> bool {
+        self.is_active && now >= self.cooldown_until
     }
 
     /// The log was written.
-    pub(super) fn wrote(&mut self, began: Duration, took: Duration) {
-        if took >= SLOW_WRITE {
-            self.wary_until = began + took + WARY;
+    pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration) {
+        if elapsed >= SLOW_WRITE {
+            self.cooldown_until = started_at + elapsed + SLOW_WRITE_COOLDOWN;
         }
     }
 
     /// The turn is over.
-    pub(super) fn end(&mut self) {
-        self.is_quiet = false;
-        self.answers.drain(..).for_each(Unsent::send);
+    pub(super) fn end_turn(&mut self) {
+        self.is_active = false;
+        self.responses.drain(..).for_each(UnsentResponse::send);
     }
 
     /// What the machine is to hear before the turn is over.
-    pub(super) fn news(&mut self) -> Option<Event> {
-        self.news.pop_front()
+    pub(super) fn events(&mut self) -> Option<Event> {
+        self.events.pop_front()
     }
 
-    fn keep(&mut self, answer: Unsent) {
-        self.answers.push(answer);
-        if self.answers.len() > self.answers_max {
+    fn buffer_response(&mut self, unsent: UnsentResponse) {
+        self.responses.push(unsent);
+        if self.responses.len() > self.responses_max {
             // Their connections' tasks write them, at once.
-            self.is_quiet = false;
-            self.answers.clear();
+            self.is_active = false;
+            self.responses.clear();
         }
     }
 }
 
-impl Shell {
-    pub(super) fn answer(&mut self, slot: ReplySlot, response: Command) {
-        if !self.quiet.is_quiet {
-            slot.answer(response);
-        } else if let Some(answer) = slot.answer_later(response) {
-            self.quiet.keep(answer);
+impl ActorHost {
+    pub(super) fn respond(&mut self, slot: ReplySlot, response: Command) {
+        if !self.low_load.is_active {
+            slot.respond(response);
+        } else if let Some(unsent) = slot.respond_deferred(response) {
+            self.low_load.buffer_response(unsent);
         }
     }
 
     pub(super) fn pull(&mut self, pull: Box<Pull>, slot: ReplySlot) {
-        if !self.quiet.is_quiet {
-            return self.parts.readers.pull(pull, slot);
+        if !self.low_load.is_active {
+            return self.resources.readers.pull(pull, slot);
         }
-        match self.parts.readers.pull_at_once(pull, slot) {
-            ReadAtOnce::Found { slot, answer, pulled } => {
-                self.quiet.news.push_back(Event::Pulled(pulled));
-                self.answer(slot, answer);
+        match self.resources.readers.try_pull_inline(pull, slot) {
+            InlineRead::Found { slot, response, pulled } => {
+                self.low_load.events.push_back(Event::PullCompleted(pulled));
+                self.respond(slot, response);
             }
-            ReadAtOnce::Nothing(news) => {
-                if let Some(Input::Event(event)) = self.inbound(news) {
-                    self.quiet.news.push_back(event);
+            InlineRead::Empty(inbound) => {
+                if let Some(Input::Event(event)) = self.to_input(inbound) {
+                    self.low_load.events.push_back(event);
                 }
             }
-            ReadAtOnce::Later => {}
+            InlineRead::Deferred => {}
         }
     }
 }
@@ -120,13 +120,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_disk_is_not_written_alone_for_a_while() {
-        let (millis, mut quiet) = (Duration::from_millis, Quiet::default());
+    fn slow_write_disables_blocking_in_place_during_cooldown() {
+        let (millis, mut low_load) = (Duration::from_millis, LowLoadPath::default());
         let mut check = |requests: usize, wrote: (u64, u64), expected: [bool; 2]| {
-            quiet.begin(requests, true);
-            quiet.wrote(millis(wrote.0), millis(wrote.1));
+            low_load.begin_turn(requests, true);
+            low_load.record_write(millis(wrote.0), millis(wrote.1));
             assert_eq!(
-                [11_000, 12_000].map(|now| quiet.may_write_alone(millis(now))),
+                [11_000, 12_000].map(|now| low_load.may_block_in_place(millis(now))),
                 expected,
                 "{requests} {wrote:?}"
             );

@@ -11,23 +11,23 @@ pub(super) const TURN_BYTES: usize = 256 << 10;
 
 /// The turn of one broker.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
-    taken: usize,
+pub(super) struct TimeSlice {
+    requests: usize,
 }
 
-impl Turn {
-    pub(super) fn took(&mut self, requests: usize) {
-        self.taken += requests;
+impl TimeSlice {
+    pub(super) fn record_requests(&mut self, requests: usize) {
+        self.requests += requests;
     }
 
     /// Whether others are to run before the next batch.
-    pub(super) fn is_over(&self) -> bool {
-        self.taken >= TURN_REQUESTS
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.requests >= TURN_REQUESTS
     }
 
     /// Others have run.
-    pub(super) fn begin(&mut self) {
-        self.taken = 0;
+    pub(super) fn reset(&mut self) {
+        self.requests = 0;
     }
 }
 
@@ -36,18 +36,18 @@ mod tests {
     use super::*;
 
     fn check(batch: usize, batches: usize) {
-        let mut turn = Turn::default();
+        let mut slice = TimeSlice::default();
         let taken = (1..).find(|_| {
-            turn.took(batch);
-            turn.is_over()
+            slice.record_requests(batch);
+            slice.is_exhausted()
         });
         assert_eq!(taken, Some(batches), "{batch} requests at a time");
-        turn.begin();
-        assert!(!turn.is_over());
+        slice.reset();
+        assert!(!slice.is_exhausted());
     }
 
     #[test]
-    fn small_batches_are_no_way_to_a_longer_turn() {
+    fn small_batches_do_not_extend_the_time_slice() {
         check(TURN_REQUESTS, 1);
         check(16, 8);
         check(1, TURN_REQUESTS);

@@ -9,7 +9,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::store::{Patience, ReadError, View, timers};
+use crate::store::{ReadMode, ReadError, View, timers};
 
 /// One search reads at most this many of the newest timers. A message whose copy is older is copied again.
 const TIMERS_MAX: usize = 4_096;
@@ -20,29 +20,29 @@ const BYTES_MAX: usize = 64 << 20;
 ///
 /// # Errors
 /// [`ReadError`].
-pub fn copied_from(
+pub fn find_copied_originals(
     view: &View,
     level: usize,
     first: PhysicalOffset,
-    patience: Patience,
+    read_mode: ReadMode,
 ) -> Result<BTreeSet<PhysicalOffset>, ReadError> {
     let (range, flushed) = (view.queue_range(WHEEL_TIMER, QueueId(0)), view.flushed());
     let (mut originals, mut bytes_read) = (BTreeSet::new(), 0);
     for offset in (range.min.0..range.max.0).rev().take(TIMERS_MAX) {
-        let Some(unit) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), patience)? else { continue };
+        let Some(unit) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
         if unit.physical < first || bytes_read > BYTES_MAX {
             break;
         }
-        let Some(bytes) = view.record_at(unit.physical, patience)? else { continue };
+        let Some(bytes) = view.record_at(unit.physical, read_mode)? else { continue };
         bytes_read += bytes.len();
         let Ok(timer) = RecordView::parse(&bytes, BodyCrc::Trust) else { continue };
-        let original = timers::origin(timer.prepared_transaction_offset);
+        let original = timers::timer_backlink(timer.prepared_transaction_offset);
         let timer_level = timer.property(key::DELAY_TIME_LEVEL).and_then(|text| text.parse::<usize>().ok());
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
         // A level is copied in order, so older timers replace earlier messages. Copies of timers are not in that order.
-        if original < first && !is_timer(view, original, patience)? {
+        if original < first && !is_timer(view, original, read_mode)? {
             break;
         }
         if unit.physical + i64::from(unit.size) <= flushed {
@@ -52,7 +52,7 @@ pub fn copied_from(
     Ok(originals)
 }
 
-fn is_timer(view: &View, position: PhysicalOffset, patience: Patience) -> Result<bool, ReadError> {
-    let bytes = view.record_at(position, patience)?.unwrap_or_default();
+fn is_timer(view: &View, position: PhysicalOffset, read_mode: ReadMode) -> Result<bool, ReadError> {
+    let bytes = view.record_at(position, read_mode)?.unwrap_or_default();
     Ok(RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.topic == WHEEL_TIMER))
 }

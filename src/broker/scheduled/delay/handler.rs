@@ -15,8 +15,8 @@ use super::levels::Due;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::engine::event::DelayedUnit;
-use crate::broker::engine::internal_messages::wait_until;
+use crate::broker::engine::event::DelayedEntry;
+use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::RetryFilter;
@@ -33,81 +33,81 @@ const RETRY_MILLIS: i64 = 1_000;
 
 impl Core {
     /// Units of a level were read: those that are due are appended, the first that is not says when to look again.
-    pub(crate) fn delayed_read(
+    pub(crate) fn on_delay_level_read(
         &mut self,
         level: usize,
         from: QueueOffset,
-        units: Result<Vec<DelayedUnit>, String>,
+        units: Result<Vec<DelayedEntry>, String>,
         actions: &mut Vec<Action>,
     ) {
         let units = match units {
             Ok(units) => units,
             Err(reason) => {
                 tracing::warn!(broker = %self.turn.identity, level, reason, "delay level not read, will be tried again");
-                self.schedule.delays.read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
+                self.schedule.delays.on_read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
                 return;
             }
         };
         let mut next = units.first().map_or(from, |unit| unit.offset);
         if next > from {
-            not_found(&mut self.schedule, &self.leadership, &self.turn, level, from);
+            record_missing(&mut self.schedule, &self.ha, &self.turn, level, from);
         }
         let mut delivering = Vec::new();
         let mut wait = None;
         for unit in units {
-            if unit.is_copied == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
+            if unit.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
                 next = unit.offset + 1;
                 continue;
             }
             let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
-            let timer = unit.record.as_ref().and_then(|record| as_timer(&self.catalogue, &self.turn, record, due));
-            if let (Due::At(due), None | Some(Err(Undelivered::NotYet | Undelivered::Unreadable))) = (due, &timer) {
+            let timer = unit.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
+            if let (Due::At(due), None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable))) = (due, &timer) {
                 wait = Some(due);
                 break;
             }
             // Retention has asked for its file since the read. The next read looks for an earlier copy.
-            if matches!(timer, Some(Ok(_))) && unit.is_copied.is_none() {
+            if matches!(timer, Some(Ok(_))) && unit.is_copied_forward.is_none() {
                 wait = Some(self.turn.time);
                 break;
             }
-            if !self.leadership.begins_deliveries(&self.turn) {
+            if !self.ha.may_start_deliveries(&self.turn) {
                 break;
             }
-            let due = unit.record.as_ref().map(|record| due_message(&self.catalogue, &self.turn, record));
-            if matches!(due, Some(Err(Undelivered::NotYet))) {
+            let due = unit.record.as_ref().map(|record| due_message(&self.metadata, &self.turn, record));
+            if matches!(due, Some(Err(UndeliveredReason::TopicDeletionPending))) {
                 wait = Some(self.turn.time.plus(RETRY_MILLIS));
                 break;
             }
             next = unit.offset + 1;
-            if matches!(due, Some(Err(Undelivered::Cancelled))) {
+            if matches!(due, Some(Err(UndeliveredReason::Cancelled))) {
                 continue;
             }
             // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
             let Some(Ok(message)) = due else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
-                if let Some(member) = self.leadership.log.member.as_mut().filter(|_| unit.is_damaged) {
-                    member.lacks_message();
+                if let Some(member) = self.ha.log.member.as_mut().filter(|_| unit.is_corrupt) {
+                    member.mark_message_missing();
                 }
-                not_found(&mut self.schedule, &self.leadership, &self.turn, level, unit.offset);
+                record_missing(&mut self.schedule, &self.ha, &self.turn, level, unit.offset);
                 continue;
             };
             delivering.push(unit.offset);
             actions.push(deliver(
-                &self.catalogue,
+                &self.metadata,
                 &self.turn,
                 level,
                 unit.offset,
                 timer.and_then(Result::ok).unwrap_or(message),
             ));
         }
-        self.schedule.delays.read_done(level, next, &delivering, wait);
+        self.schedule.delays.on_read_done(level, next, &delivering, wait);
     }
 }
 
 impl Leadership {
     /// Whether what is not here may be at the master for which a slave acts, or at the member that is to lead instead of this one.
     pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
-        turn.is_slave() || self.in_group().is_some_and(Member::leaves_some_behind)
+        turn.is_slave() || self.dledger_member().is_some_and(Member::peers_may_have_missing_messages)
     }
 }
 
@@ -117,31 +117,31 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
         && catalogue
             .topics
             .get(target)
-            .is_some_and(|(topic, config)| !RetryFilter::of_pull_group(topic, &config.attributes).accepts(message))
+            .is_some_and(|(topic, config)| !RetryFilter::for_pull_group(topic, &config.attributes).accepts(message))
 }
 
 /// A message is not here any more.
-fn not_found(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
+fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
     if leadership.others_may_have_more(turn) {
-        schedule.delays.not_found(level, offset);
+        schedule.delays.mark_missing(level, offset);
     }
 }
 
 /// The timer that replaces a message whose file retention wants before it can be delivered. A copy in the level's own
 /// queue would start its delay again.
-fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Option<Result<NewMessage, Undelivered>> {
-    let (now, expiring) = (turn.time, turn.view.expiring().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+fn to_replacement_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Option<Result<NewMessage, UndeliveredReason>> {
+    let (now, expiring) = (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
-        Due::Now if turn.view.room_for_pending() > 0 => return None,
+        Due::Now if turn.view.bytes_available_for_pending() > 0 => return None,
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
     let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
-        wait_until(turn, message, time);
+        schedule_as_timer(turn, message, time);
         // `copies.rs` recognises the copy by this field.
-        message.prepared_transaction_offset = timers::origin(original.physical_offset);
+        message.prepared_transaction_offset = timers::timer_backlink(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;
         }
@@ -151,7 +151,7 @@ fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Opt
 
 /// A master stores the message; a slave that acts for it has another master do that.
 fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, mut message: NewMessage) -> Action {
-    property_limit::fit(&mut message);
+    property_limit::shrink_to_limit(&mut message);
     if turn.is_slave() {
         let then = AfterEscape::Delayed { level, offset };
         return escape(catalogue, message, then);
@@ -167,7 +167,7 @@ pub(crate) fn escape(catalogue: &Catalogue, message: NewMessage, then: AfterEsca
 }
 
 /// Another master has stored the message, or none has.
-pub(crate) fn escaped(
+pub(crate) fn on_escaped(
     transactions: &mut Transactions,
     schedule: &mut Schedule,
     stats: &mut Stats,
@@ -177,32 +177,32 @@ pub(crate) fn escaped(
     actions: &mut Vec<Action>,
 ) {
     match (then, result) {
-        (AfterEscape::Half { generation, offset }, result) => {
-            transactions.handed_over(turn, (generation, offset), result);
+        (AfterEscape::HalfMessage { generation, offset }, result) => {
+            transactions.on_escaped(turn, (generation, offset), result);
         }
         (AfterEscape::Timer(message), result) => {
             if let Err(error) = &result {
                 tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
             }
-            schedule.timers.escaped(turn.time.steady, *message, result.is_ok());
+            schedule.timers.on_escaped(turn.time.steady, *message, result.is_ok());
         }
         (AfterEscape::Delayed { level, offset }, Ok(())) => {
             // Its bytes are counted where it is stored.
-            stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
-            schedule.delays.taken(turn.time, level, offset);
+            stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
+            schedule.delays.on_escaped(turn.time, level, offset);
         }
         (AfterEscape::Delayed { level, offset }, Err(error)) => {
             tracing::warn!(broker = %turn.identity, level, %offset, error, "delayed message not delivered yet");
-            schedule.delays.failed(turn.time, level, offset);
+            schedule.delays.on_delivery_failed(turn.time, level, offset);
         }
-        (AfterEscape::SendBack { to, group, topic, dead }, Ok(())) => {
-            stats.given_back(turn.time.steady, &topic, &group, dead);
+        (AfterEscape::SendBack { to, group, topic, is_dead_letter: dead }, Ok(())) => {
+            stats.record_send_back(turn.time.steady, &topic, &group, dead);
             actions.push(Action::Reply { to, response: ok() });
         }
-        (AfterEscape::SendBack { to, group, topic, dead }, Err(reason)) => {
-            let error = Error::NoMasterNear { broker: turn.config.addresses.client.to_string(), reason };
+        (AfterEscape::SendBack { to, group, topic, is_dead_letter: dead }, Err(reason)) => {
+            let error = Error::NoMasterAvailable { broker: turn.config.addresses.client.to_string(), reason };
             if dead {
-                send_back::warn_of_dead_letter(turn, &topic, &group, &error);
+                send_back::warn_dead_letter_failed(turn, &topic, &group, &error);
             }
             actions.push(Action::Reply { to, response: error.to_response() });
         }
@@ -225,16 +225,16 @@ pub(crate) fn count_delivery(
     }
     // The interned name: a name of its own for every message would keep as many alive.
     let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
-    stats.appended(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
+    stats.record_append(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
     let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
-    stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
+    stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
 }
 
 /// Why a waiting message is not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Undelivered {
+pub(crate) enum UndeliveredReason {
     /// The deletion of its topic is not confirmed yet.
-    NotYet,
+    TopicDeletionPending,
     /// Its topic was deleted after it was sent, or it is a retry that was discarded.
     Cancelled,
     /// It is damaged, or names no destination.
@@ -242,19 +242,19 @@ pub(crate) enum Undelivered {
 }
 
 /// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
-pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, Undelivered> {
-    let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, UndeliveredReason> {
+    let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
-    let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(Undelivered::Unreadable)?;
-    let destination = catalogue.destination(turn, topic, queue, message.physical_offset);
-    let queue = destination.map_err(|_| Undelivered::NotYet)?.ok_or(Undelivered::Cancelled)?;
+    let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(UndeliveredReason::Unreadable)?;
+    let destination = catalogue.destination_queue(turn, topic, queue, message.physical_offset);
+    let queue = destination.map_err(|_| UndeliveredReason::TopicDeletionPending)?.ok_or(UndeliveredReason::Cancelled)?;
     if is_discarded_retry(catalogue, topic, &message) {
-        return Err(Undelivered::Cancelled);
+        return Err(UndeliveredReason::Cancelled);
     }
     // A store of Java's may have come from a cluster of another name.
-    let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
+    let is_revive_topic = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
     Ok(NewMessage {
-        topic: if is_of_pop { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
+        topic: if is_revive_topic { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
         queue,
         flag: message.flag,
         sys_flag: message.sys_flag,
@@ -277,33 +277,33 @@ mod tests {
     use crate::broker::testing::Bench;
     use crate::protocol::ids::{QueueId, QueueOffset};
     use crate::protocol::topic_name::SCHEDULE;
-    use crate::quorum::testing::leader;
-    use crate::store::Patience;
+    use crate::quorum::testing::elected_leader;
+    use crate::store::ReadMode;
 
     /// Of two delayed messages the first is damaged. Where the level goes on after a restart, or at the next leader.
-    fn goes_on(in_group: bool) -> String {
+    fn saved_offsets_after_corruption(in_group: bool) -> String {
         let mut bench = Bench::new();
         bench.create_topic("t");
         for body in ["one", "two"] {
             assert_eq!(bench.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
         }
-        let first = bench.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), Patience::MayBlock);
+        let first = bench.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
         let body = first.unwrap().unwrap().physical + 88;
         let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
         if in_group {
-            (bench.machine.core.leadership.log, _) = leader(bench.now.steady.plus(1_000), 3);
+            (bench.machine.core.ha.log, _) = elected_leader(bench.now.steady.plus(1_000), 3);
         }
         bench.pass(1_000);
         let view = bench.machine.store.view();
         assert_eq!(view.queue_range("t", QueueId(0)).max, QueueOffset(1), "only the whole one comes");
-        bench.machine.core.schedule.delays.flushed(view.log_range().1);
+        bench.machine.core.schedule.delays.on_flushed(view.log_range().1);
         String::from_utf8(bench.machine.core.schedule.delays.to_json()).unwrap()
     }
 
     #[test]
-    fn the_next_leader_begins_with_the_delayed_message_that_is_damaged_here() {
-        let table = |in_group: bool| goes_on(in_group).split_once("offsetTable").unwrap().1.to_owned();
+    fn corrupt_delayed_message_is_left_to_the_next_leader() {
+        let table = |in_group: bool| saved_offsets_after_corruption(in_group).split_once("offsetTable").unwrap().1.to_owned();
         // Nobody else has what a broker without a group lacks.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::broker::engine::change_counter::Changes;
+use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json;
@@ -28,21 +28,21 @@ use crate::protocol::json;
 /// How long a level waits after a delivery failed before it tries again.
 const RETRY_MILLIS: i64 = 1_000;
 /// The wall clock was set when it is off by so much from where the steady one expects it.
-const STEP_MILLIS: i64 = 100;
+const CLOCK_STEP_MILLIS: i64 = 100;
 /// So many settings of the clock are remembered for each level, while messages from before them wait.
-const STEPS_MAX: usize = 64;
+const CLOCK_SAMPLES_MAX: usize = 64;
 /// Queues of levels that are configured no more are looked for up to here.
 const LEVELS_MAX: usize = 256;
 
 /// How the clocks stood when messages came.
 #[derive(Clone, Copy, Debug)]
-struct Clocks {
+struct ClockSample {
     /// The first of them.
-    from: QueueOffset,
+    first_offset: QueueOffset,
     /// How far the wall clock that has stored them was ahead of the steady one here.
-    ahead: i64,
+    wall_offset_millis: i64,
     /// When the first came.
-    since: Moment,
+    sampled_at: Moment,
 }
 
 /// One delay level's progress.
@@ -57,93 +57,93 @@ struct Level {
     /// The first message whose copy may be lost in a crash.
     durable: QueueOffset,
     /// The first that was not found here, and that another copy may have.
-    gone: Option<QueueOffset>,
+    first_missing: Option<QueueOffset>,
     /// Messages from `durable` on that are being delivered, or whose copies wait for a flush below that end; in order of the queue.
-    copies: VecDeque<(QueueOffset, Option<PhysicalOffset>)>,
+    pending_deliveries: VecDeque<(QueueOffset, Option<PhysicalOffset>)>,
     /// When `next` comes due, as far as known.
     due: Now,
     /// Never empty; the first stands for all messages before it, too.
-    clocks: VecDeque<Clocks>,
+    clock_samples: VecDeque<ClockSample>,
     /// A read or deliveries are under way.
-    reading: bool,
+    is_reading: bool,
     delivering: usize,
-    failed: Option<QueueOffset>,
+    first_failed: Option<QueueOffset>,
 }
 
 impl Level {
     fn new(now: Now, delay_millis: Option<i64>) -> Level {
         let ahead = now.wall.0.saturating_sub(now.steady.0);
-        let clocks = VecDeque::from([Clocks { from: QueueOffset(0), ahead, since: now.steady }]);
-        Level { delay_millis, clocks, ..Level::default() }
+        let clocks = VecDeque::from([ClockSample { first_offset: QueueOffset(0), wall_offset_millis: ahead, sampled_at: now.steady }]);
+        Level { delay_millis, clock_samples: clocks, ..Level::default() }
     }
 
-    fn idle(&self) -> bool {
-        !self.reading && self.delivering == 0
+    fn is_idle(&self) -> bool {
+        !self.is_reading && self.delivering == 0
     }
 
     /// Nothing is under way, and there are messages.
-    fn waits(&self) -> bool {
-        self.idle() && self.next < self.end
+    fn has_waiting_messages(&self) -> bool {
+        self.is_idle() && self.next < self.end
     }
 
     /// The time that a message was given, by the wall clock that has stored it, on both clocks of now.
-    fn on_both(&self, offset: QueueOffset, due: Millis) -> Now {
-        let by = |clocks: &Clocks| Moment(due.0.saturating_sub(clocks.ahead));
-        let known = self.clocks.iter().rfind(|clocks| clocks.from <= offset).map(by);
+    fn due_on_both_clocks(&self, offset: QueueOffset, due: Millis) -> Now {
+        let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_offset_millis));
+        let from_sample = self.clock_samples.iter().rfind(|sample| sample.first_offset <= offset).map(to_steady);
         // One that came before: it has waited since then at least.
-        let before = self.clocks.front().map(|first| by(first).min(first.since.plus(self.longest())));
-        Now { wall: due, steady: known.or(before).unwrap_or_default() }
+        let fallback = self.clock_samples.front().map(|first| to_steady(first).min(first.sampled_at.plus(self.max_wait_millis())));
+        Now { wall: due, steady: from_sample.or(fallback).unwrap_or_default() }
     }
 
     /// How long a message waits at most.
-    fn longest(&self) -> i64 {
+    fn max_wait_millis(&self) -> i64 {
         self.delay_millis.unwrap_or(i64::MAX)
     }
 
     /// A message comes: the wall clock may have been set since the last one, or since it was stored.
-    fn look_at_clocks(&mut self, now: Now, offset: QueueOffset, due: Millis) {
+    fn sample_clocks(&mut self, now: Now, offset: QueueOffset, due: Millis) {
         // It was stored before now, so its clock was ahead of this one if it says something else.
-        let stored = Millis(due.0.saturating_sub(self.longest()));
-        let ahead = now.wall.max(stored).0.saturating_sub(now.steady.0);
+        let stored = Millis(due.0.saturating_sub(self.max_wait_millis()));
+        let wall_offset_millis = now.wall.max(stored).0.saturating_sub(now.steady.0);
         // The queue was cut back.
-        while self.clocks.len() > 1 && self.clocks.back().is_some_and(|last| last.from > offset) {
-            self.clocks.pop_back();
+        while self.clock_samples.len() > 1 && self.clock_samples.back().is_some_and(|last| last.first_offset > offset) {
+            self.clock_samples.pop_back();
         }
-        let is_known = |last: &Clocks| last.from <= offset && (ahead - last.ahead).abs() < STEP_MILLIS;
-        if self.clocks.back().is_some_and(is_known) {
+        let is_known = |last: &ClockSample| last.first_offset <= offset && (wall_offset_millis - last.wall_offset_millis).abs() < CLOCK_STEP_MILLIS;
+        if self.clock_samples.back().is_some_and(is_known) {
             return;
         }
-        self.clocks.push_back(Clocks { from: offset, ahead, since: now.steady });
-        while self.clocks.len() > STEPS_MAX || self.clocks.get(1).is_some_and(|next| next.from <= self.durable) {
-            self.clocks.pop_front();
+        self.clock_samples.push_back(ClockSample { first_offset: offset, wall_offset_millis, sampled_at: now.steady });
+        while self.clock_samples.len() > CLOCK_SAMPLES_MAX || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable) {
+            self.clock_samples.pop_front();
         }
     }
 
     /// Everything before `next` is delivered, as far as it was here.
-    fn is_durable(&mut self, next: QueueOffset) {
-        self.durable = self.gone.map_or(next, |gone| gone.min(next));
+    fn advance_durable(&mut self, next: QueueOffset) {
+        self.durable = self.first_missing.map_or(next, |first_missing| first_missing.min(next));
     }
 
     /// One delivery has ended; after the last one the level goes back to the first that failed.
-    fn one_done(&mut self, now: Now) {
+    fn finish_delivery(&mut self, now: Now) {
         assert!(self.delivering > 0, "a delivery ends once");
         self.delivering -= 1;
         if self.delivering == 0
-            && let Some(first) = self.failed.take()
+            && let Some(first) = self.first_failed.take()
         {
             self.next = first;
             self.due = now.plus(RETRY_MILLIS);
-            self.copies.retain(|(offset, _)| *offset < first);
+            self.pending_deliveries.retain(|(offset, _)| *offset < first);
         }
     }
 
     /// Takes the first copy out if it is below `flushed`, and nothing before it is to be delivered again.
     fn pop_flushed(&mut self, flushed: PhysicalOffset) -> bool {
-        let Some((offset, Some(end))) = self.copies.front().copied() else { return false };
-        let is_safe = end <= flushed && self.failed.is_none_or(|failed| offset < failed);
+        let Some((offset, Some(end))) = self.pending_deliveries.front().copied() else { return false };
+        let is_safe = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
         if is_safe {
-            self.is_durable(offset + 1);
-            self.copies.pop_front();
+            self.advance_durable(offset + 1);
+            self.pending_deliveries.pop_front();
         }
         is_safe
     }
@@ -154,9 +154,9 @@ impl Level {
 pub struct Delays {
     levels: Vec<Level>,
     /// So many of them are configured.
-    configured: usize,
+    configured_count: usize,
     version: DataVersion,
-    changes: Changes,
+    changes: ChangeCounter,
     /// What retention wanted at the last [`Delays::wake_for_retention`].
     expiring: Option<PhysicalOffset>,
 }
@@ -183,14 +183,14 @@ impl Delays {
     #[must_use]
     pub fn new(now: Now, delays_millis: &[i64]) -> Delays {
         let levels = delays_millis.iter().map(|delay| Level::new(now, Some(*delay))).collect();
-        Delays { levels, configured: delays_millis.len(), ..Delays::default() }
+        Delays { levels, configured_count: delays_millis.len(), ..Delays::default() }
     }
 
     /// Whether the file can be read.
     ///
     /// # Errors
     /// When it is not JSON of Java's form.
-    pub fn check(content: &[u8]) -> Result<(), json::JsonError> {
+    pub fn validate_file(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<DelayFile>(content).map(drop)
     }
 
@@ -206,8 +206,8 @@ impl Delays {
     ) -> Result<(), json::JsonError> {
         let file: DelayFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         self.version = file.data_version;
-        if let Some(last) = (self.configured + 1..=LEVELS_MAX).rfind(|level| range(queue_of(*level)).1.0 > 0) {
-            self.reach(now, last);
+        if let Some(last) = (self.configured_count + 1..=LEVELS_MAX).rfind(|level| range(queue_of(*level)).1.0 > 0) {
+            self.ensure_levels(now, last);
         }
         for (index, level) in self.levels.iter_mut().enumerate() {
             let stored = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
@@ -216,7 +216,7 @@ impl Delays {
             // What has expired here is not delivered: another broker may have it.
             level.durable = QueueOffset(stored).min(level.next);
             level.end = max;
-            level.clocks.iter_mut().for_each(|clocks| clocks.from = max);
+            level.clock_samples.iter_mut().for_each(|clocks| clocks.first_offset = max);
         }
         Ok(())
     }
@@ -226,14 +226,14 @@ impl Delays {
     ///
     /// # Errors
     /// When it is not JSON of Java's form; nothing changes then.
-    pub fn adopt(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
+    pub fn adopt_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
             let Some(stored) = file.offset_table.get(&(index + 1).to_string()) else { continue };
-            self.changes.mark_if(level.durable != QueueOffset(*stored));
-            (level.next, level.durable, level.gone) = (QueueOffset(*stored), QueueOffset(*stored), None);
+            self.changes.record_change_if(level.durable != QueueOffset(*stored));
+            (level.next, level.durable, level.first_missing) = (QueueOffset(*stored), QueueOffset(*stored), None);
         }
-        self.changes.mark_if(self.version != file.data_version);
+        self.changes.record_change_if(self.version != file.data_version);
         self.version = file.data_version;
         Ok(())
     }
@@ -242,13 +242,13 @@ impl Delays {
     ///
     /// # Errors
     /// When it is not JSON of Java's form; nothing changes then.
-    pub fn raise(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
+    pub fn merge_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
             let stored = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
             if level.next.0 < stored {
                 (level.next, level.durable) = (QueueOffset(stored), QueueOffset(stored));
-                self.changes.mark();
+                self.changes.record_change();
             }
         }
         Ok(())
@@ -256,13 +256,13 @@ impl Delays {
 
     /// Begins to deliver from positions that another broker has named, moved into what the queues hold here: `range(queue)`
     /// gives (min, max). `acts` is whether that is done for a master or a next leader, who may have what is not here.
-    pub fn resume(&mut self, now: Now, acts: bool, range: impl Fn(QueueId) -> (QueueOffset, QueueOffset)) {
+    pub fn resume(&mut self, now: Now, is_acting: bool, range: impl Fn(QueueId) -> (QueueOffset, QueueOffset)) {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));
             level.next = level.next.clamp(min, max.max(min));
             level.durable = level.durable.min(level.next);
-            let expired = level.copies.is_empty() && level.durable < level.next;
-            level.gone = expired.then_some(level.durable).or(level.gone).filter(|_| acts);
+            let expired = level.pending_deliveries.is_empty() && level.durable < level.next;
+            level.first_missing = expired.then_some(level.durable).or(level.first_missing).filter(|_| is_acting);
             level.end = max;
             level.due = now;
         }
@@ -270,10 +270,10 @@ impl Delays {
 
     /// Goes back to what is safe: the copies behind it may be lost with the leadership in which they were made, or were never this
     /// broker's. What is being read or delivered still comes to its end.
-    pub fn restart(&mut self) {
+    pub fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
-            level.copies.clear();
-            if level.idle() {
+            level.pending_deliveries.clear();
+            if level.is_idle() {
                 level.next = level.durable;
             }
         }
@@ -282,19 +282,19 @@ impl Delays {
     /// Whether nothing is being read or delivered.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.levels.iter().all(Level::idle)
+        self.levels.iter().all(Level::is_idle)
     }
 
     /// Another master has stored the message at `offset`: nothing of it waits for a flush here.
-    pub fn taken(&mut self, now: Now, level: usize, offset: QueueOffset) {
-        self.delivered(now, level, offset, PhysicalOffset(0));
-        self.flushed(PhysicalOffset(0));
+    pub fn on_escaped(&mut self, now: Now, level: usize, offset: QueueOffset) {
+        self.on_delivered(now, level, offset, PhysicalOffset(0));
+        self.on_flushed(PhysicalOffset(0));
     }
 
     /// The message at `offset`, and perhaps some behind it, were not found, and another copy may have them.
-    pub fn not_found(&mut self, level: usize, offset: QueueOffset) {
+    pub fn mark_missing(&mut self, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
-        level.gone = Some(level.gone.map_or(offset, |gone| gone.min(offset)));
+        level.first_missing = Some(level.first_missing.map_or(offset, |first_missing| first_missing.min(offset)));
     }
 
     /// The file's content.
@@ -307,7 +307,7 @@ impl Delays {
         })
     }
 
-    /// Whether something changed since the last [`Delays::persisting`].
+    /// Whether something changed since the last [`Delays::begin_persist`].
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
@@ -320,16 +320,16 @@ impl Delays {
     }
 
     /// The content is about to be written.
-    pub fn persisting(&mut self, now: Millis) -> Vec<u8> {
-        self.changes.saving();
+    pub fn begin_persist(&mut self, now: Millis) -> Vec<u8> {
+        self.changes.begin_save();
         self.version.next(now, 0);
         self.to_json()
     }
 
     /// How many levels messages may choose from.
     #[must_use]
-    pub fn count(&self) -> usize {
-        self.configured
+    pub fn level_count(&self) -> usize {
+        self.configured_count
     }
 
     /// Up to where each level was delivered (`scheduleMessageOffset_N`): (level, delivered).
@@ -345,7 +345,7 @@ impl Delays {
     /// Has all waiting levels read again when retention wants another file, which may hold their messages.
     pub fn wake_for_retention(&mut self, now: Now, expiring: Option<PhysicalOffset>) {
         if std::mem::replace(&mut self.expiring, expiring) != expiring && expiring.is_some() {
-            self.levels.iter_mut().filter(|level| level.waits()).for_each(|level| level.due = now);
+            self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
         }
     }
 
@@ -353,8 +353,8 @@ impl Delays {
     pub fn poll(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
         let mut reads = Vec::new();
         for (index, level) in self.levels.iter_mut().enumerate() {
-            if level.waits() && has_come(level.due, now) {
-                level.reading = true;
+            if level.has_waiting_messages() && is_due(level.due, now) {
+                level.is_reading = true;
                 reads.push((index + 1, level.next));
             }
         }
@@ -362,20 +362,20 @@ impl Delays {
     }
 
     /// A message was put into a level's queue; without others before it, it comes due after the level's delay.
-    pub fn arrived(&mut self, now: Now, queue: QueueId, offset: QueueOffset, due: Millis) {
-        self.reach(now, level_of(queue));
+    pub fn on_arrival(&mut self, now: Now, queue: QueueId, offset: QueueOffset, due: Millis) {
+        self.ensure_levels(now, level_of(queue));
         let Some(level) = self.level_mut(level_of(queue)) else { return };
-        level.look_at_clocks(now, offset, due);
+        level.sample_clocks(now, offset, due);
         level.end = level.end.max(offset + 1);
-        if level.idle() && offset == level.next {
-            level.due = level.on_both(offset, due);
+        if level.is_idle() && offset == level.next {
+            level.due = level.due_on_both_clocks(offset, due);
         }
     }
 
     /// When some level has something to do: the earliest due time of the idle levels that have messages.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.levels.iter().filter(|level| level.waits()).map(|level| level.due.steady).min()
+        self.levels.iter().filter(|level| level.has_waiting_messages()).map(|level| level.due.steady).min()
     }
 
     /// Whether the message at `offset` with this due time (the tags code of its unit) is delivered now.
@@ -385,54 +385,54 @@ impl Delays {
     #[must_use]
     pub fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
         let Some(level) = level.checked_sub(1).and_then(|index| self.levels.get(index)) else { return Due::Now };
-        let due = level.on_both(offset, due);
-        if has_come(due, now) { Due::Now } else { Due::At(due) }
+        let due = level.due_on_both_clocks(offset, due);
+        if is_due(due, now) { Due::Now } else { Due::At(due) }
     }
 
     /// A read has ended: everything below `next` is being delivered, as `delivering` says, or was skipped; `due` is the time of the one
     /// at `next`.
-    pub fn read_done(&mut self, level: usize, next: QueueOffset, delivering: &[QueueOffset], due: Option<Now>) {
+    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, delivering: &[QueueOffset], due: Option<Now>) {
         let Some(level) = self.level_mut(level) else { return };
-        assert!(level.reading, "a read of a level ends once");
-        level.reading = false;
+        assert!(level.is_reading, "a read of a level ends once");
+        level.is_reading = false;
         level.next = next;
         level.delivering += delivering.len();
-        level.copies.extend(delivering.iter().map(|offset| (*offset, None)));
+        level.pending_deliveries.extend(delivering.iter().map(|offset| (*offset, None)));
         level.due = due.unwrap_or_default();
-        if level.delivering == 0 && level.copies.is_empty() && level.durable < next {
+        if level.delivering == 0 && level.pending_deliveries.is_empty() && level.durable < next {
             // Units without a readable record were skipped; nothing of theirs waits for a flush.
-            level.is_durable(next);
-            self.changes.mark();
+            level.advance_durable(next);
+            self.changes.record_change();
         }
     }
 
     /// The copy of the message at `offset` is in the log up to `end`.
-    pub fn delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
+    pub fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
         let Some(level) = self.level_mut(level) else { return };
-        if let Some((_, copy)) = level.copies.iter_mut().find(|(delivering, _)| *delivering == offset) {
+        if let Some((_, copy)) = level.pending_deliveries.iter_mut().find(|(delivering, _)| *delivering == offset) {
             *copy = Some(end);
         }
-        level.one_done(now);
+        level.finish_delivery(now);
     }
 
     /// The copy of the message at `offset` could not be written; the level goes back to it after a second.
-    pub fn failed(&mut self, now: Now, level: usize, offset: QueueOffset) {
+    pub fn on_delivery_failed(&mut self, now: Now, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
-        level.failed = Some(level.failed.map_or(offset, |failed| failed.min(offset)));
-        level.one_done(now);
+        level.first_failed = Some(level.first_failed.map_or(offset, |failed| failed.min(offset)));
+        level.finish_delivery(now);
     }
 
     /// Copies below `flushed` are safe.
-    pub fn flushed(&mut self, flushed: PhysicalOffset) {
+    pub fn on_flushed(&mut self, flushed: PhysicalOffset) {
         for level in &mut self.levels {
             while level.pop_flushed(flushed) {
-                self.changes.mark();
+                self.changes.record_change();
             }
         }
     }
 
     /// There are at least so many levels, those included that are configured no more.
-    fn reach(&mut self, now: Now, count: usize) {
+    fn ensure_levels(&mut self, now: Now, count: usize) {
         while self.levels.len() < count.min(LEVELS_MAX) {
             self.levels.push(Level::new(now, None));
         }
@@ -444,7 +444,7 @@ impl Delays {
 }
 
 /// Whether one of the clocks says that it is time.
-fn has_come(due: Now, now: Now) -> bool {
+fn is_due(due: Now, now: Now) -> bool {
     due.wall <= now.wall || due.steady <= now.steady
 }
 
@@ -482,13 +482,13 @@ mod tests {
     }
 
     #[test]
-    fn reads_java_and_stays_within_the_queue() {
+    fn loads_java_file_and_clamps_offsets_to_the_queue() {
         let delays = delays(r#"{"dataVersion":{"counter":2,"stateVersion":0,"timestamp":3},"offsetTable":{1:2,2:99}}"#);
         assert_eq!(durable(&delays), [2, 3]);
     }
 
     #[test]
-    fn what_has_expired_is_not_called_delivered() {
+    fn expired_messages_are_not_marked_delivered() {
         let mut delays = Delays::new(at(0), &[1_000]);
         let range = |queue: QueueId| if queue.0 == 0 { (QueueOffset(3), QueueOffset(9)) } else { Default::default() };
         delays.load(at(0), Some(br#"{"offsetTable":{1:1}}"#), range).unwrap();
@@ -496,46 +496,46 @@ mod tests {
     }
 
     #[test]
-    fn the_file_waits_for_the_flush() {
+    fn saved_offset_advances_only_after_flush() {
         let mut delays = delays(r#"{"offsetTable":{}}"#);
         assert_eq!(delays.poll(at(0)), [(1, QueueOffset(0)), (2, QueueOffset(0))]);
         assert_eq!(delays.poll(at(0)), []);
-        delays.read_done(1, QueueOffset(2), &[0, 1].map(QueueOffset), Some(at(900)));
-        delays.delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
-        delays.delivered(at(50), 1, QueueOffset(1), PhysicalOffset(200));
+        delays.on_read_done(1, QueueOffset(2), &[0, 1].map(QueueOffset), Some(at(900)));
+        delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
+        delays.on_delivered(at(50), 1, QueueOffset(1), PhysicalOffset(200));
         assert_eq!((durable(&delays), delays.is_dirty()), (vec![0, 0], false));
-        delays.flushed(PhysicalOffset(150));
+        delays.on_flushed(PhysicalOffset(150));
         assert_eq!((durable(&delays), delays.is_dirty()), (vec![1, 0], true));
-        delays.flushed(PhysicalOffset(200));
+        delays.on_flushed(PhysicalOffset(200));
         assert_eq!(durable(&delays), [2, 0]);
         assert_eq!(delays.next_deadline(), Some(Moment(900)));
     }
 
     #[test]
-    fn a_failed_delivery_goes_back() {
+    fn failed_delivery_is_retried() {
         let mut delays = delays(r#"{"offsetTable":{}}"#);
         delays.poll(at(0));
-        delays.read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
-        delays.delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
-        delays.failed(at(50), 1, QueueOffset(1));
-        delays.failed(at(50), 1, QueueOffset(2));
-        delays.read_done(2, QueueOffset(0), &[], Some(at(9_000)));
+        delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
+        delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
+        delays.on_delivery_failed(at(50), 1, QueueOffset(1));
+        delays.on_delivery_failed(at(50), 1, QueueOffset(2));
+        delays.on_read_done(2, QueueOffset(0), &[], Some(at(9_000)));
         assert_eq!(delays.next_deadline(), Some(Moment(1_050)));
         assert_eq!(delays.poll(at(1_050)), [(1, QueueOffset(1))]);
     }
 
     #[test]
-    fn other_masters_answer_in_any_order() {
+    fn escapes_may_complete_in_any_order() {
         let check = |ended: &[(i64, bool)], expected: &[i64]| {
             let mut delays = delays(r#"{"offsetTable":{}}"#);
             delays.poll(at(0));
-            delays.read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
-            let end = |(offset, is_taken): &(i64, bool)| {
+            delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
+            let end = |(offset, is_stored): &(i64, bool)| {
                 let offset = QueueOffset(*offset);
-                if *is_taken {
-                    delays.taken(at(5), 1, offset)
+                if *is_stored {
+                    delays.on_escaped(at(5), 1, offset)
                 } else {
-                    delays.failed(at(5), 1, offset)
+                    delays.on_delivery_failed(at(5), 1, offset)
                 }
                 delays.levels[0].durable.0
             };
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_here_before_waits_no_longer_than_its_level_says() {
+    fn message_from_before_startup_waits_at_most_its_level_delay() {
         let delays = delays(r#"{"offsetTable":{}}"#);
         let due = |now: i64, due: i64| delays.due(at(now), 1, QueueOffset(0), Millis(due));
         assert_eq!([99, 100, 101].map(|time| due(100, time)), [Due::Now, Due::Now, Due::At(at(101))]);
@@ -559,20 +559,20 @@ mod tests {
     }
 
     #[test]
-    fn a_message_stored_by_another_clock_waits_as_long_as_its_level_says() {
+    fn message_stored_with_a_skewed_clock_waits_its_level_delay() {
         // Stored at 20 000 000 by a clock that is `behind` this one, which hears of it 50 ms later; the next comes 100 ms after it.
         let check = |behind: i64, expected: [i64; 2]| {
             let mut delays = delays(r#"{"offsetTable":{"1":3,"2":3}}"#);
-            let here = |steady: i64| Now { wall: Millis(20_000_000 + steady + behind), steady: Moment(steady) };
+            let local_time = |steady: i64| Now { wall: Millis(20_000_000 + steady + behind), steady: Moment(steady) };
             let dues = [20_005_000, 20_005_100].map(Millis);
-            delays.arrived(here(50), QueueId(1), QueueOffset(3), dues[0]);
-            delays.arrived(here(150), QueueId(1), QueueOffset(4), dues[1]);
+            delays.on_arrival(local_time(50), QueueId(1), QueueOffset(3), dues[0]);
+            delays.on_arrival(local_time(150), QueueId(1), QueueOffset(4), dues[1]);
             assert_eq!(delays.next_deadline(), Some(Moment(expected[0])), "{behind}");
-            let comes = |index: i64| {
+            let delivery_time = |index: i64| {
                 let due = dues[usize::try_from(index).unwrap()];
-                (150..).find(|at| delays.due(here(*at), 2, QueueOffset(3) + index, due) == Due::Now).unwrap()
+                (150..).find(|at| delays.due(local_time(*at), 2, QueueOffset(3) + index, due) == Due::Now).unwrap()
             };
-            assert_eq!([comes(0), comes(1)], expected, "{behind}");
+            assert_eq!([delivery_time(0), delivery_time(1)], expected, "{behind}");
         };
         check(0, [5_000, 5_100]);
         // As of a clock that was set back between the append and this, and of a master whose clock is ahead.
@@ -580,16 +580,16 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_calls_nothing_delivered_that_its_master_may_have() {
-        let check = |acts: bool, expected: i64| {
+    fn acting_slave_does_not_skip_messages_its_master_may_have() {
+        let check = |is_acting: bool, expected: i64| {
             let mut delays = Delays::new(at(0), &[1_000]);
             let range =
                 |queue: QueueId| if queue.0 == 0 { (QueueOffset(3), QueueOffset(9)) } else { Default::default() };
             delays.load(at(0), Some(br#"{"offsetTable":{1:1}}"#), range).unwrap();
-            delays.resume(at(0), acts, range);
+            delays.resume(at(0), is_acting, range);
             assert_eq!(delays.poll(at(0)), [(1, QueueOffset(3))]);
-            delays.read_done(1, QueueOffset(4), &[QueueOffset(3)], None);
-            delays.taken(at(0), 1, QueueOffset(3));
+            delays.on_read_done(1, QueueOffset(4), &[QueueOffset(3)], None);
+            delays.on_escaped(at(0), 1, QueueOffset(3));
             assert_eq!((durable(&delays), delays.progress().next()), (vec![expected], Some((1, QueueOffset(4)))));
         };
         check(true, 1);
@@ -599,39 +599,39 @@ mod tests {
     #[test]
     fn an_arrival_at_the_head_sets_the_due_time() {
         let mut delays = delays(r#"{"offsetTable":{"1":3}}"#);
-        delays.arrived(at(0), QueueId(0), QueueOffset(3), Millis(1_000));
-        delays.arrived(at(0), QueueId(0), QueueOffset(4), Millis(1_500));
+        delays.on_arrival(at(0), QueueId(0), QueueOffset(3), Millis(1_000));
+        delays.on_arrival(at(0), QueueId(0), QueueOffset(4), Millis(1_500));
         assert_eq!(delays.poll(at(0)), [(2, QueueOffset(0))]);
         assert_eq!(delays.next_deadline(), Some(Moment(1_000)));
     }
 
     #[test]
-    fn a_clock_that_is_set_holds_nobody_back() {
+    fn clock_step_does_not_delay_delivery() {
         // Both messages of level 2 are to wait 5 s: one comes before the clock is set by `step`, one a second later.
         let check = |step: i64, expected: [i64; 2]| {
             let mut delays = delays(r#"{"offsetTable":{"1":3,"2":3}}"#);
-            let by = |steady: i64| Now { wall: Millis(20_000_000 + steady + step), steady: Moment(steady) };
-            delays.arrived(Now { wall: Millis(20_000_000), ..at(0) }, QueueId(1), QueueOffset(3), Millis(20_005_000));
-            delays.arrived(by(1_000), QueueId(1), QueueOffset(4), by(6_000).wall);
-            let (mut came, mut next) = ([0; 2], 0);
+            let time_at = |steady: i64| Now { wall: Millis(20_000_000 + steady + step), steady: Moment(steady) };
+            delays.on_arrival(Now { wall: Millis(20_000_000), ..at(0) }, QueueId(1), QueueOffset(3), Millis(20_005_000));
+            delays.on_arrival(time_at(1_000), QueueId(1), QueueOffset(4), time_at(6_000).wall);
+            let (mut delivered_at, mut next) = ([0; 2], 0);
             for steady in (1_000..20_000).step_by(100) {
-                if delays.poll(by(steady)).is_empty() {
+                if delays.poll(time_at(steady)).is_empty() {
                     continue;
                 }
-                let dues = [Millis(20_005_000), by(6_000).wall];
+                let dues = [Millis(20_005_000), time_at(6_000).wall];
                 let mut wait = None;
                 while next < 2 && wait.is_none() {
-                    match delays.due(by(steady), 2, QueueOffset(3) + next, dues[usize::try_from(next).unwrap()]) {
+                    match delays.due(time_at(steady), 2, QueueOffset(3) + next, dues[usize::try_from(next).unwrap()]) {
                         Due::Now => {
-                            came[usize::try_from(next).unwrap()] = steady;
+                            delivered_at[usize::try_from(next).unwrap()] = steady;
                             next += 1;
                         }
                         Due::At(due) => wait = Some(due),
                     }
                 }
-                delays.read_done(2, QueueOffset(3) + next, &[], wait);
+                delays.on_read_done(2, QueueOffset(3) + next, &[], wait);
             }
-            assert_eq!(came, expected, "set by {step} ms");
+            assert_eq!(delivered_at, expected, "set by {step} ms");
         };
         check(0, [5_000, 6_000]);
         check(-2_000, [5_000, 6_000]);
@@ -640,15 +640,15 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_in_a_level_that_is_configured_no_more_comes_at_its_time() {
+    fn messages_of_a_removed_level_are_delivered_on_time() {
         let mut delays = Delays::new(at(0), &[1_000]);
         let range = |queue: QueueId| (QueueOffset(0), QueueOffset(i64::from(queue.0 == 4)));
         delays.load(at(0), Some(br#"{"offsetTable":{"1":0}}"#), range).unwrap();
-        assert_eq!((delays.count(), delays.poll(at(0))), (1, vec![(5, QueueOffset(0))]));
+        assert_eq!((delays.level_count(), delays.poll(at(0))), (1, vec![(5, QueueOffset(0))]));
         assert_eq!(delays.due(at(0), 5, QueueOffset(0), Millis(9_000)), Due::At(at(9_000)));
-        delays.read_done(5, QueueOffset(0), &[], Some(at(9_000)));
+        delays.on_read_done(5, QueueOffset(0), &[], Some(at(9_000)));
         // As a slave of a master with more levels sees it.
-        delays.arrived(at(10), QueueId(7), QueueOffset(0), Millis(500));
+        delays.on_arrival(at(10), QueueId(7), QueueOffset(0), Millis(500));
         assert_eq!((delays.poll(at(499)), delays.poll(at(500))), (vec![], vec![(8, QueueOffset(0))]));
     }
 }

@@ -1,7 +1,7 @@
 //! How a message becomes a timer (Java: `HookUtils.transformTimerMessage`).
 
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::internal_messages::wait_until;
+use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::error::Error;
 use crate::protocol::ids::Millis;
 use crate::protocol::{timer, topic_name};
@@ -12,29 +12,29 @@ use crate::store::NewMessage;
 ///
 /// # Errors
 /// Timers are switched off, the time is no number or too far away, or its slot is congested.
-pub fn hold(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
+pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
-    let given = timer::Properties::of(&message.properties);
+    let timer_properties = timer::Properties::parse(&message.properties);
     // A delay level goes before a time, as in Java.
-    let waits_already = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
-    if !given.names_time() || given.slot.is_some() || waits_already {
+    let is_already_scheduled = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
+    if !timer_properties.has_delivery_time() || timer_properties.slot.is_some() || is_already_scheduled {
         return Ok(None);
     }
     if !options.enabled {
         return Err(Error::TimerDisabled);
     }
     let illegal = |reason: &str| Error::MessageIllegal { reason: format!("timer message illegal, {reason}") };
-    let time = given.time(now).ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
+    let time = timer_properties.delivery_time(now).ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
     if time <= now {
-        return if given.recalls.is_some() { Err(illegal("what it is to delete is due already")) } else { Ok(None) };
+        return if timer_properties.recalls.is_some() { Err(illegal("what it is to delete is due already")) } else { Ok(None) };
     }
     if time.since(now) > options.delay_max_millis {
         let (delay, max) = (time.since(now), options.delay_max_millis);
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
     }
     let slot = timer::slot_of(time, options.precision_millis);
-    if given.recalls.is_none() && turn.view.timers().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok()) {
+    if timer_properties.recalls.is_none() && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok()) {
         return Err(Error::TimerCongested { max: options.slot_max });
     }
-    Ok(Some(wait_until(turn, message, time)))
+    Ok(Some(schedule_as_timer(turn, message, time)))
 }

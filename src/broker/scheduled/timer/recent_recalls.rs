@@ -9,7 +9,7 @@ const KEY_BYTES_MAX: usize = 512;
 
 /// How far a recall has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recent {
+pub enum RecallState {
     /// It is with the store.
     Unwritten,
     /// It is in the log.
@@ -19,14 +19,14 @@ pub enum Recent {
 /// The recalls.
 #[derive(Debug, Default)]
 pub struct RecentRecalls {
-    by_key: BTreeMap<Arc<str>, Recent>,
+    by_key: BTreeMap<Arc<str>, RecallState>,
     oldest_first: VecDeque<Arc<str>>,
 }
 
 impl RecentRecalls {
     /// The one with this key.
     #[must_use]
-    pub fn get(&self, key: &str) -> Option<Recent> {
+    pub fn get(&self, key: &str) -> Option<RecallState> {
         self.by_key.get(key).copied()
     }
 
@@ -41,7 +41,7 @@ impl RecentRecalls {
             self.by_key.remove(&oldest);
         }
         let key: Arc<str> = key.into();
-        self.by_key.insert(Arc::clone(&key), Recent::Unwritten);
+        self.by_key.insert(Arc::clone(&key), RecallState::Unwritten);
         self.oldest_first.push_back(key);
     }
 
@@ -49,8 +49,8 @@ impl RecentRecalls {
     pub fn finish(&mut self, key: &str, is_stored: bool) {
         if !is_stored {
             self.by_key.remove(key);
-        } else if let Some(recent) = self.by_key.get_mut(key) {
-            *recent = Recent::Written;
+        } else if let Some(state) = self.by_key.get_mut(key) {
+            *state = RecallState::Written;
         }
     }
 }

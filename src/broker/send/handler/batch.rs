@@ -16,12 +16,12 @@ use crate::store::{Appended, NewMessage};
 /// Whether a message of a batch with these properties is stored as it is.
 pub(super) fn is_plain(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
-    let directives = Directives::of(&text);
-    !(waits(&directives) || directives.has_broker_properties || text.contains(key::LITE_TOPIC))
+    let directives = Directives::parse(&text);
+    !(is_deferred(&directives) || directives.has_broker_properties || text.contains(key::LITE_TOPIC))
 }
 
 /// Whether a message is not to be delivered at once.
-pub(crate) fn waits(directives: &Directives<'_>) -> bool {
+pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
     directives.prepares_transaction || directives.timed || directives.delay_level > 0
 }
 
@@ -39,21 +39,21 @@ pub(crate) fn route(
     if is_plain(&message.properties) {
         return Ok(());
     }
-    let given = String::from_utf8_lossy(&message.properties);
-    let mut text = resend::renewed(turn, header, &given).unwrap_or_else(|| given.into_owned());
-    let directives = Directives::of(&text);
-    if crate::broker::transactions::handler::begins(header, &directives)? {
+    let client_properties = String::from_utf8_lossy(&message.properties);
+    let mut text = resend::without_stale_properties(turn, header, &client_properties).unwrap_or_else(|| client_properties.into_owned());
+    let directives = Directives::parse(&text);
+    if crate::broker::transactions::handler::begins_transaction(header, &directives)? {
         return Err(Error::MessageIllegal { reason: "a batch cannot hold a message of a transaction".to_owned() });
     }
     let level = directives.delay_level;
-    crate::broker::lite::attributes::route(turn, config, &mut text)?;
-    handler::delay(schedule, level, &mut message.topic, &mut message.queue, &mut text);
+    crate::broker::lite::attributes::set_dispatch_queue(turn, config, &mut text)?;
+    handler::apply_delay_level(schedule, level, &mut message.topic, &mut message.queue, &mut text);
     message.properties = text.into();
-    enqueue::hold(turn, message).map(drop)
+    enqueue::transform_timer_message(turn, message).map(drop)
 }
 
 /// Counts each message of a batch for the topic that stores it; a delayed one counts for `sent_to` when it is delivered.
-pub(crate) fn count(stats: &mut Stats, turn: &Turn, sent_to: &str, topics: &[Arc<str>], appended: &Appended) {
+pub(crate) fn record_stats(stats: &mut Stats, turn: &Turn, sent_to: &str, topics: &[Arc<str>], appended: &Appended) {
     let ends = appended.physical.iter().skip(1).chain([&appended.end]);
     for (topic, (start, end)) in topics.iter().zip(appended.physical.iter().zip(ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };

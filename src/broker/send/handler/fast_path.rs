@@ -19,10 +19,10 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::MessageKind;
-use crate::broker::requests::check_needs;
-use crate::broker::responses::waiters::Goal;
+use crate::broker::requests::check_requirements;
+use crate::broker::responses::waiters::Durability;
 use crate::broker::send::handler;
-use crate::broker::send::result::{Receipt, Whereabouts};
+use crate::broker::send::result::{SendReceipt, AppendPosition};
 use crate::broker::send::unique_ids::UniqueIds;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
@@ -32,53 +32,53 @@ use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
 use crate::protocol::properties::{Directives, key};
 use crate::protocol::record::NewRecord;
-use crate::protocol::requests::Needs;
+use crate::protocol::requests::Requirement;
 use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
-use crate::remoting::Unbuilt;
-use crate::store::{AppendError, Appended, Entry, Prepared};
+use crate::remoting::LazyResponse;
+use crate::store::{AppendError, Appended, Entry, PreparedMessages};
 
 /// A send on its way through the turn and back, in one allocation.
 #[derive(Debug)]
 pub struct PlainSend {
     topic: ShortText,
     sys_flag: i32,
-    born: Millis,
+    born_timestamp: Millis,
     born_host: SocketAddr,
     reconsume_times: i32,
     kind: MessageKind,
     waits_for_store: bool,
     is_batch: bool,
-    messages: Prepared,
-    receipt: Receipt,
+    messages: PreparedMessages,
+    receipt: SendReceipt,
     /// Filled in after the append.
-    stored: Whereabouts,
+    append_position: AppendPosition,
 }
 
 /// One that its topic takes.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedSend {
     to: RequestId,
     topic: Arc<str>,
-    goal: Goal,
+    goal: Durability,
     send: Box<PlainSend>,
 }
 
 impl PlainSend {
     /// Prepares a request of the client at `remote`; none if it is no plain send.
     #[must_use]
-    pub fn of(command: &Command, remote: SocketAddr) -> Option<Box<PlainSend>> {
+    pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<PlainSend>> {
         let field = match command.code {
             request::SEND_MESSAGE => "properties",
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => "i",
             _ => return None,
         };
         // Before the header, which other kinds of messages would have read twice.
-        let given = command.ext.get(field).unwrap_or_default();
-        let directives = Some(Directives::of(given)).filter(|directives| asks_for_nothing(directives, given))?;
+        let client_properties = command.ext.get(field).unwrap_or_default();
+        let directives = Some(Directives::parse(client_properties)).filter(|directives| needs_no_special_handling(directives, client_properties))?;
         let header = SendRequest::decode(&command.ext).ok()?;
-        if header.properties.unwrap_or_default() != given || header.queue_id.0 < 0 || !is_ordinary(header.topic) {
+        if header.properties.unwrap_or_default() != client_properties || header.queue_id.0 < 0 || !is_ordinary_topic(header.topic) {
             return None;
         }
         let body = command.body.to_bytes();
@@ -86,39 +86,39 @@ impl PlainSend {
             true if !batch::messages(&body).flatten().all(|message| super::batch::is_plain(message.properties)) => {
                 return None;
             }
-            true => (Prepared::batch(header.topic, body)?, MessageKind::Normal, None),
+            true => (PreparedMessages::batch(header.topic, body)?, MessageKind::Normal, None),
             false => {
-                let messages = Prepared::single(header.topic, header.flag, given.as_bytes(), body)?;
+                let messages = PreparedMessages::single(header.topic, header.flag, client_properties.as_bytes(), body)?;
                 (messages, handler::message_kind(&directives, 0), directives.unique_key)
             }
         };
         Some(Box::new(PlainSend {
             topic: header.topic.into(),
             sys_flag: header.sys_flag,
-            born: header.born_timestamp,
+            born_timestamp: header.born_timestamp,
             born_host: remote,
             reconsume_times: header.reconsume_times.unwrap_or(0),
             kind,
             waits_for_store: directives.waits_for_store,
             is_batch: header.batch,
             messages,
-            receipt: Receipt::new(header.queue_id, unique_key.map(ShortText::from)),
-            stored: Whereabouts::default(),
+            receipt: SendReceipt::new(header.queue_id, unique_key.map(ShortText::from)),
+            append_position: AppendPosition::default(),
         }))
     }
 
     /// Its topic, if there is no doubt that it takes the messages.
     fn topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
         let (name, config) = catalogue.topics.get(&self.topic)?;
-        let takes = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
+        let is_writable = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
             && self.receipt.queue.0 < config.write_queue_nums
-            && !catalogue.is_closed(turn, name);
-        takes.then_some((name, config))
+            && !catalogue.is_being_deleted(turn, name);
+        is_writable.then_some((name, config))
     }
 
     /// Adds what a broker adds to a single message.
     fn complete_properties(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
-        self.messages.add_properties(turn.own_properties());
+        self.messages.add_properties(turn.broker_properties());
         if self.receipt.unique_key.is_none() {
             let unique_key = unique_ids.next(turn.time.wall);
             self.messages.add_unique_key(topic, &unique_key);
@@ -127,27 +127,27 @@ impl PlainSend {
     }
 }
 
-fn asks_for_nothing(directives: &Directives<'_>, given: &str) -> bool {
-    let waits = super::batch::waits(directives);
-    !(waits || directives.has_broker_properties || given.contains(key::PRIORITY) || given.contains(key::LITE_TOPIC))
+fn needs_no_special_handling(directives: &Directives<'_>, client_properties: &str) -> bool {
+    let is_deferred = super::batch::is_deferred(directives);
+    !(is_deferred || directives.has_broker_properties || client_properties.contains(key::PRIORITY) || client_properties.contains(key::LITE_TOPIC))
 }
 
-fn is_ordinary(topic: &str) -> bool {
+fn is_ordinary_topic(topic: &str) -> bool {
     !(topic_name::is_retry(topic) || topic_name::is_dlq(topic) || topic_name::is_forbidden_to_send(topic))
         && topic_name::check_topic(topic).is_ok()
 }
 
-impl Unbuilt for PlainSend {
+impl LazyResponse for PlainSend {
     fn held_bytes(&self) -> usize {
-        self.receipt.held_bytes(&self.stored)
+        self.receipt.held_bytes(&self.append_position)
     }
 
     fn build(self: Box<Self>) -> Command {
-        self.receipt.answer(&self.stored)
+        self.receipt.into_response(&self.append_position)
     }
 }
 
-impl Accepted {
+impl AcceptedSend {
     /// What the store is to append.
     pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         let send = &*self.send;
@@ -156,7 +156,7 @@ impl Accepted {
             queue_id: send.receipt.queue,
             flag: 0,
             sys_flag: send.sys_flag,
-            born_timestamp: send.born,
+            born_timestamp: send.born_timestamp,
             born_host: send.born_host,
             store_host,
             reconsume_times: send.reconsume_times,
@@ -164,7 +164,7 @@ impl Accepted {
             body: &[],
             properties: &[],
         };
-        Entry::Prepared { topic: &self.topic, shared, messages: &send.messages }
+        Entry::Prepared { topic: &self.topic, template: shared, messages: &send.messages }
     }
 }
 
@@ -176,38 +176,38 @@ impl Core {
         to: RequestId,
         mut send: Box<PlainSend>,
         command: &mut Command,
-    ) -> Option<Accepted> {
-        self.elapse(now);
-        check_needs(&self.catalogue, &self.leadership, &self.answers, &self.turn, command.code, Needs::Write).ok()?;
-        let goal = self.leadership.goal(&self.turn, send.waits_for_store).ok()?;
-        let (topic, config) = send.topic(&self.catalogue, &self.turn)?;
-        send.sys_flag = handler::sys_flag_of(send.sys_flag, config);
+    ) -> Option<AcceptedSend> {
+        self.set_time(now);
+        check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write).ok()?;
+        let goal = self.ha.durability_goal(&self.turn, send.waits_for_store).ok()?;
+        let (topic, config) = send.topic(&self.metadata, &self.turn)?;
+        send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
         if !send.is_batch {
             send.complete_properties(topic, &self.turn, &mut self.unique_ids);
         }
-        send.receipt.spent = std::mem::take(&mut command.ext);
-        Some(Accepted { to, topic: Arc::clone(topic), goal, send })
+        send.receipt.recycled_fields = std::mem::take(&mut command.ext);
+        Some(AcceptedSend { to, topic: Arc::clone(topic), goal, send })
     }
 
     /// Its messages are in the log, or not.
-    pub(in crate::broker) fn plain_appended(
+    pub(in crate::broker) fn on_plain_appended(
         &mut self,
-        took: Duration,
-        Accepted { to, topic, goal, mut send }: Accepted,
+        elapsed: Duration,
+        AcceptedSend { to, topic, goal, mut send }: AcceptedSend,
         result: Result<Appended, AppendError>,
         actions: &mut Vec<Action>,
     ) {
-        let appended = match self.leadership.as_led(&self.turn, result) {
+        let appended = match self.ha.check_still_leader(&self.turn, result) {
             Ok(appended) => appended,
-            Err(error) => return actions.push(handler::not_stored(&mut self.stats, to, &error)),
+            Err(error) => return actions.push(handler::store_failure_response(&mut self.stats, to, &error)),
         };
-        self.stats.appended(self.turn.time.steady, &topic, Some(send.kind), &appended);
-        if goal.is_reached_at_once() {
-            self.stats.put_took(took);
+        self.stats.record_append(self.turn.time.steady, &topic, Some(send.kind), &appended);
+        if goal.is_immediate() {
+            self.stats.record_put_latency(elapsed);
         }
         let end = appended.end;
         send.messages.release();
-        send.stored = Whereabouts::new(&self.turn, appended);
-        self.acknowledge(to, send, (goal, end), actions);
+        send.append_position = AppendPosition::new(&self.turn, appended);
+        self.respond_to_send(to, send, (goal, end), actions);
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::result::{Receipt, Whereabouts};
+use super::result::{SendReceipt, AppendPosition};
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
@@ -25,13 +25,13 @@ use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
-use crate::broker::responses::waiters::Goal;
-use crate::broker::responses::{After, Answer};
+use crate::broker::responses::waiters::Durability;
+use crate::broker::responses::{ResponseGate, GatedResponse};
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::property_limit;
 use crate::broker::send::unique_ids::UniqueIds;
-use crate::broker::transactions::Prepared;
+use crate::broker::transactions::PreparedHalf;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
@@ -47,7 +47,7 @@ const BATCH_TOPIC_BYTES_MAX: usize = 127;
 
 /// A send whose messages are with the store.
 #[derive(Debug)]
-pub struct Sent {
+pub struct PendingSend {
     /// Who waits.
     pub to: RequestId,
     /// The topic as stored.
@@ -57,10 +57,10 @@ pub struct Sent {
     /// `message_type` of the metrics.
     pub kind: MessageKind,
     /// The transaction that it begins.
-    half: Option<Prepared>,
-    receipt: Receipt,
+    half: Option<PreparedHalf>,
+    receipt: SendReceipt,
     /// What the answer waits for.
-    goal: Goal,
+    goal: Durability,
 }
 
 impl Core {
@@ -74,18 +74,18 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
-        let (messages, mut sent) = if header.batch {
-            self.batch(&header, to, client, command, topic, &config)?
+        let (topic, config) = check_send(&mut self.metadata, &self.turn, now, &header, client)?;
+        let (messages, mut pending) = if header.batch {
+            self.prepare_batch(&header, to, client, command, topic, &config)?
         } else {
-            self.single(now, &header, to, client, command, topic, &config)?
+            self.prepare_single(now, &header, to, client, command, topic, &config)?
         };
-        sent.receipt.spent = std::mem::take(&mut command.ext);
-        actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(sent)) });
+        pending.receipt.recycled_fields = std::mem::take(&mut command.ext);
+        actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(pending)) });
         Ok(())
     }
 
-    fn single(
+    fn prepare_single(
         &mut self,
         now: Millis,
         header: &SendRequest<'_>,
@@ -94,18 +94,18 @@ impl Core {
         command: &Command,
         topic: Arc<str>,
         config: &TopicConfig,
-    ) -> Result<(Append, Sent), Error> {
-        let given = header.properties.unwrap_or_default();
-        let directives = Directives::of(given);
+    ) -> Result<(Append, PendingSend), Error> {
+        let client_properties = header.properties.unwrap_or_default();
+        let directives = Directives::parse(client_properties);
         let was_stored = directives.has_broker_properties;
-        let renewed = was_stored.then(|| super::resend::renewed(&self.turn, header, given)).flatten();
-        let (given, directives) = renewed.as_deref().map_or((given, directives), |text| (text, Directives::of(text)));
-        let is_half = crate::broker::transactions::handler::begins(header, &directives)?;
-        let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
-        let mut properties = with_room_for_brokers(&self.turn, given);
-        crate::broker::lite::attributes::route(&self.turn, config, &mut properties)?;
-        let dead = redirect_retry(
-            &mut self.catalogue,
+        let renewed = was_stored.then(|| super::resend::without_stale_properties(&self.turn, header, client_properties)).flatten();
+        let (client_properties, directives) = renewed.as_deref().map_or((client_properties, directives), |text| (text, Directives::parse(text)));
+        let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
+        let mut reported_queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let mut properties = with_capacity_for_broker_properties(&self.turn, client_properties);
+        crate::broker::lite::attributes::set_dispatch_queue(&self.turn, config, &mut properties)?;
+        let dead_letter_queue = redirect_retry(
+            &mut self.metadata,
             &self.clients,
             &mut self.stats,
             &self.turn,
@@ -114,22 +114,22 @@ impl Core {
             &mut properties,
         )?;
         let (delay_level, is_timed) =
-            if dead.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
-        let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
+            if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
+        let (mut topic, mut queue) = dead_letter_queue.unwrap_or((topic, reported_queue));
         let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
-        if given.contains(key::PRIORITY)
+        if client_properties.contains(key::PRIORITY)
             && let Some(by_priority) = priority_queue(kind, &topic, config, &mut properties)
         {
-            (asked, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
+            (reported_queue, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
         }
-        let goal = self.leadership.goal(&self.turn, directives.waits_for_store)?;
-        delay(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
+        let goal = self.ha.durability_goal(&self.turn, directives.waits_for_store)?;
+        apply_delay_level(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
             flag: header.flag,
-            sys_flag: sys_flag_of(header.sys_flag, config),
+            sys_flag: stored_sys_flag(header.sys_flag, config),
             born: header.born_timestamp,
             born_host: client.remote,
             store_host: self.turn.store_host(),
@@ -138,10 +138,10 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let slot = if is_timed { enqueue::hold(&self.turn, &mut message)? } else { None };
+        let slot = if is_timed { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
         // A broker has accepted it before: a consumer returns it, or an acting slave forwards it.
         if was_stored || topic_name::is_retry(header.topic) {
-            property_limit::fit(&mut message);
+            property_limit::shrink_to_limit(&mut message);
         }
         let recall_handle = slot.and_then(|slot| {
             crate::broker::scheduled::timer::handler::recall::handle(&self.turn, header.topic, slot, &unique_key)
@@ -149,12 +149,12 @@ impl Core {
         let half =
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
-        let receipt = Receipt { recall_handle, ..Receipt::new(asked, Some(unique_key)) };
-        let sent = Sent { to, topic, batch_topics: Vec::new(), kind, half, receipt, goal };
-        Ok((Append { messages: smallvec![message] }, sent))
+        let receipt = SendReceipt { recall_handle, ..SendReceipt::new(reported_queue, Some(unique_key)) };
+        let pending = PendingSend { to, topic, batch_topics: Vec::new(), kind, half, receipt, goal };
+        Ok((Append { messages: smallvec![message] }, pending))
     }
 
-    fn batch(
+    fn prepare_batch(
         &mut self,
         header: &SendRequest<'_>,
         to: RequestId,
@@ -162,7 +162,7 @@ impl Core {
         command: &Command,
         topic: Arc<str>,
         config: &TopicConfig,
-    ) -> Result<(Append, Sent), Error> {
+    ) -> Result<(Append, PendingSend), Error> {
         if topic.len() > BATCH_TOPIC_BYTES_MAX {
             let reason = format!("message topic length over {BATCH_TOPIC_BYTES_MAX}: {}", topic.len());
             return Err(Error::MessageIllegal { reason });
@@ -172,7 +172,7 @@ impl Core {
         }
         let queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let body = command.body.to_bytes();
-        let sys_flag = sys_flag_of(header.sys_flag, config);
+        let sys_flag = stored_sys_flag(header.sys_flag, config);
         let mut messages = SmallVec::<[NewMessage; 1]>::new();
         for element in crate::protocol::batch::messages(&body) {
             let element = element.map_err(|error| Error::MessageIllegal { reason: error.to_string() })?;
@@ -195,66 +195,66 @@ impl Core {
         if messages.is_empty() {
             return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
         }
-        let shared = Directives::of(header.properties.unwrap_or_default());
-        if batch::waits(&shared) {
+        let shared = Directives::parse(header.properties.unwrap_or_default());
+        if batch::is_deferred(&shared) {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
-        let goal = self.leadership.goal(&self.turn, shared.waits_for_store)?;
+        let goal = self.ha.durability_goal(&self.turn, shared.waits_for_store)?;
         let batch_topics = match messages.iter().all(|message| message.topic == topic) {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
         };
-        let receipt = Receipt::new(queue, None);
-        let sent = Sent { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, goal };
-        Ok((Append { messages }, sent))
+        let receipt = SendReceipt::new(queue, None);
+        let pending = PendingSend { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, goal };
+        Ok((Append { messages }, pending))
     }
 
     /// The messages of a send are in the log, or not.
-    pub(in crate::broker) fn sent(
+    pub(in crate::broker) fn on_send_appended(
         &mut self,
-        took: Duration,
-        mut sent: Box<Sent>,
+        elapsed: Duration,
+        mut pending: Box<PendingSend>,
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
-        let to = sent.to;
+        let to = pending.to;
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
-                if let Some(group) = sent.topic.strip_prefix(topic_name::DLQ_PREFIX) {
-                    crate::broker::retry::handler::send_back::warn_of_dead_letter(
+                if let Some(group) = pending.topic.strip_prefix(topic_name::DLQ_PREFIX) {
+                    crate::broker::retry::handler::send_back::warn_dead_letter_failed(
                         &self.turn,
-                        &sent.topic,
+                        &pending.topic,
                         group,
                         &error,
                     );
                 }
-                return actions.push(not_stored(&mut self.stats, to, &error));
+                return actions.push(store_failure_response(&mut self.stats, to, &error));
             }
         };
-        if let Some(half) = sent.half.take() {
-            self.transactions.prepared(&self.turn, half, &appended);
+        if let Some(half) = pending.half.take() {
+            self.transactions.on_prepared(&self.turn, half, &appended);
         }
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
-        let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
-        if sent.batch_topics.is_empty() {
-            self.stats.appended(self.turn.time.steady, &sent.topic, Some(sent.kind).filter(|_| !again), &appended);
+        let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
+        if pending.batch_topics.is_empty() {
+            self.stats.record_append(self.turn.time.steady, &pending.topic, Some(pending.kind).filter(|_| !is_retry_or_dlq), &appended);
         } else {
-            batch::count(&mut self.stats, &self.turn, &sent.topic, &sent.batch_topics, &appended);
+            batch::record_stats(&mut self.stats, &self.turn, &pending.topic, &pending.batch_topics, &appended);
         }
-        let (goal, end) = (sent.goal, appended.end);
-        let response = sent.receipt.answer(&Whereabouts::new(&self.turn, appended));
-        if goal.is_reached_at_once() {
-            self.stats.put_took(took);
+        let (goal, end) = (pending.goal, appended.end);
+        let response = pending.receipt.into_response(&AppendPosition::new(&self.turn, appended));
+        if goal.is_immediate() {
+            self.stats.record_put_latency(elapsed);
         }
-        self.answer(to, Answer { response, after: After::Stored { goal, end } }, actions);
+        self.respond(to, GatedResponse { response, gate: ResponseGate::Stored { durability: goal, end } }, actions);
     }
 
     /// A queue for a producer that leaves the choice to the broker: each in turn, so that the core needs no chance.
     pub(crate) fn next_queue(&mut self, queues: i32) -> QueueId {
-        self.queue_turn = self.queue_turn.wrapping_add(1) & i32::MAX;
-        QueueId(self.queue_turn % queues.max(1))
+        self.next_queue_index = self.next_queue_index.wrapping_add(1) & i32::MAX;
+        QueueId(self.next_queue_index % queues.max(1))
     }
 }
 
@@ -282,8 +282,8 @@ pub(super) fn check_send(
     if topic_name::is_forbidden_to_send(header.topic) {
         return Err(Error::TopicReserved { topic: header.topic.to_owned() });
     }
-    catalogue.check_open(turn, header.topic)?;
-    let (topic, config) = topic_to_send_to(catalogue, turn, now, header)?;
+    catalogue.check_not_being_deleted(turn, header.topic)?;
+    let (topic, config) = find_or_create_topic(catalogue, turn, now, header)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: topic.to_string() });
     }
@@ -296,7 +296,7 @@ pub(super) fn check_send(
     Ok((topic, config))
 }
 
-fn topic_to_send_to(
+fn find_or_create_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
     now: Millis,
@@ -311,27 +311,27 @@ fn topic_to_send_to(
         (true, false) => sys_flag::topic::UNIT,
         (true, true) => sys_flag::topic::UNIT_SUB,
     };
-    let wanted = NewTopic {
+    let new_topic = NewTopic {
         topic: header.topic,
         default_topic: header.default_topic,
         queues: header.default_topic_queue_nums,
         sys_flag,
     };
-    if let Some(name) = catalogue.topics.create_from_default(now, &wanted, turn.config.topics.auto_create) {
+    if let Some(name) = catalogue.topics.create_from_default(now, &new_topic, turn.config.topics.auto_create) {
         tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
     } else if is_retry {
-        catalogue.topics.ensure(now, header.topic, 1, false, sys_flag);
+        catalogue.topics.get_or_create(now, header.topic, 1, false, sys_flag);
     }
     let (name, config) = catalogue.topic(header.topic)?;
     Ok((Arc::clone(name), Arc::clone(config)))
 }
 
 /// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
-fn with_room_for_brokers(turn: &Turn, given: &str) -> String {
-    let added = turn.own_properties().len();
-    let separator = usize::from(!given.is_empty() && !given.ends_with('\u{2}'));
-    let mut properties = String::with_capacity(given.len() + separator + added);
-    properties.push_str(given);
+fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
+    let added = turn.broker_properties().len();
+    let separator = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
+    let mut properties = String::with_capacity(client_properties.len() + separator + added);
+    properties.push_str(client_properties);
     properties
 }
 
@@ -340,17 +340,17 @@ fn complete_properties(
     unique_ids: &mut UniqueIds,
     turn: &Turn,
     now: Millis,
-    given: &Directives<'_>,
+    directives: &Directives<'_>,
     properties: &mut String,
 ) -> ShortText {
-    if given.has_broker_properties {
-        Directives::OF_BROKERS.iter().for_each(|name| properties::remove(properties, name));
+    if directives.has_broker_properties {
+        Directives::BROKER_PROPERTIES.iter().for_each(|name| properties::remove(properties, name));
     }
     if !properties.is_empty() && !properties.ends_with('\u{2}') {
         properties.push('\u{2}');
     }
-    properties.push_str(turn.own_properties());
-    match given.unique_key {
+    properties.push_str(turn.broker_properties());
+    match directives.unique_key {
         Some(unique) => unique.into(),
         None => {
             let unique = unique_ids.next(now);
@@ -372,20 +372,20 @@ fn redirect_retry(
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-    let (group, settings) = catalogue.group_in_use(turn, group)?;
-    let tries_max = crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
-    let tried = header.reconsume_times.unwrap_or(0);
-    if tried <= tries_max && !clients.locks.any_live(turn.time.steady, &group) {
+    let (group, settings) = catalogue.require_group(turn, group)?;
+    let reconsume_times_max = crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
+    let reconsume_times = header.reconsume_times.unwrap_or(0);
+    if reconsume_times <= reconsume_times_max && !clients.locks.has_active_lock(turn.time.steady, &group) {
         return Ok(None);
     }
     properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
     let original: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
-    stats.buried(&original, &group);
+    stats.record_dead_letter(&original, &group);
     Ok(Some((catalogue.dead_letter_topic(turn, &group)?, QueueId(0))))
 }
 
 /// A delay level moves a message to the schedule topic (`HookUtils.transformDelayLevelMessage`).
-pub(in crate::broker) fn delay(
+pub(in crate::broker) fn apply_delay_level(
     schedule: &Schedule,
     level: i32,
     topic: &mut Arc<str>,
@@ -393,7 +393,7 @@ pub(in crate::broker) fn delay(
     properties: &mut String,
 ) {
     let Ok(level @ 1..) = usize::try_from(level) else { return };
-    let level = level.min(schedule.delays.count());
+    let level = level.min(schedule.delays.level_count());
     properties::set(properties, key::DELAY_TIME_LEVEL, &level.to_string());
     properties::set(properties, key::REAL_TOPIC, topic);
     properties::set(properties, key::REAL_QUEUE_ID, &queue.to_string());
@@ -402,16 +402,16 @@ pub(in crate::broker) fn delay(
 }
 
 /// The answer to a send that the log has not taken.
-pub(super) fn not_stored(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
+pub(super) fn store_failure_response(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
     stats.put_failed += 1;
     Action::Reply { to, response: error.to_response() }
 }
 
 /// What a client says of a transaction in which it is not would hide its message (Java stores it, and nobody ever reads it).
-pub(super) fn sys_flag_of(given: i32, config: &TopicConfig) -> i32 {
+pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
     let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
-    let given = sys_flag::with_transaction(given, sys_flag::TRANSACTION_NONE);
-    given | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
+    let client_flag = sys_flag::with_transaction(client_flag, sys_flag::TRANSACTION_NONE);
+    client_flag | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
 }
 
 /// Each queue is a priority, the last one all higher ones too, whatever the topic's type. A message of another kind loses its priority.
@@ -425,10 +425,10 @@ fn priority_queue(kind: MessageKind, topic: &str, config: &TopicConfig, properti
     (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
 }
 
-pub(super) fn message_kind(given: &Directives<'_>, delay_level: i32) -> MessageKind {
-    if given.ordered {
+pub(super) fn message_kind(directives: &Directives<'_>, delay_level: i32) -> MessageKind {
+    if directives.ordered {
         MessageKind::Fifo
-    } else if delay_level > 0 || given.timed {
+    } else if delay_level > 0 || directives.timed {
         MessageKind::Delay
     } else {
         MessageKind::Normal

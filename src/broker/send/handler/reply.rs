@@ -19,10 +19,10 @@ use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::metrics::stats::{MessageKind, Stats};
-use crate::broker::responses::waiters::Goal;
-use crate::broker::responses::{After, Answer};
+use crate::broker::responses::waiters::Durability;
+use crate::broker::responses::{ResponseGate, GatedResponse};
 use crate::broker::scheduled::timer::enqueue;
-use crate::broker::send::handler::{check_send, delay};
+use crate::broker::send::handler::{check_send, apply_delay_level};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
@@ -32,12 +32,12 @@ use crate::protocol::properties::{self, Directives, key};
 use crate::remoting::ConnectionId;
 use crate::store::{Append, Appended, NewMessage};
 
-use super::{message_kind, sys_flag_of};
+use super::{message_kind, stored_sys_flag};
 use crate::broker::engine::request::{Client, RequestId, ok};
 
 /// A reply that is on its way to the asker, or has been.
 #[derive(Debug)]
-pub struct Reply {
+pub struct PendingReply {
     /// Who has sent it, and waits.
     to: RequestId,
     /// The queue that the replier is told.
@@ -59,20 +59,20 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
-        let given = header.properties.unwrap_or_default();
-        let directives = Directives::of(given);
+        let (mut topic, config) = check_send(&mut self.metadata, &self.turn, now, &header, client)?;
+        let client_properties = header.properties.unwrap_or_default();
+        let directives = Directives::parse(client_properties);
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
         }
-        let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
-        let (mut queue, mut properties) = (asked, given.to_owned());
-        delay(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
+        let reported_queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
+        apply_delay_level(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
             flag: header.flag,
-            sys_flag: sys_flag_of(header.sys_flag, &config),
+            sys_flag: stored_sys_flag(header.sys_flag, &config),
             born: header.born_timestamp,
             born_host: client.remote,
             store_host: self.turn.store_host(),
@@ -81,95 +81,95 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        enqueue::hold(&self.turn, &mut message)?;
+        enqueue::transform_timer_message(&self.turn, &mut message)?;
         let kind = message_kind(&directives, directives.delay_level);
-        let push = pushed(&self.turn, &header, client, message.body.clone());
-        let reply = Box::new(Reply { to, queue: asked, kind, waits_for_store: directives.waits_for_store, message });
-        match asker(&self.clients, given) {
-            Ok(asker) => actions.push(Action::PushReply { to: asker, command: push, reply }),
-            Err(error) => store_reply(&self.leadership, &mut self.stats, &self.turn, reply, Err(error), actions),
+        let push = push_request(&self.turn, &header, client, message.body.clone());
+        let reply = Box::new(PendingReply { to, queue: reported_queue, kind, waits_for_store: directives.waits_for_store, message });
+        match requester_connection(&self.clients, client_properties) {
+            Ok(requester) => actions.push(Action::PushReply { to: requester, command: push, reply }),
+            Err(error) => store_reply(&self.ha, &mut self.stats, &self.turn, reply, Err(error), actions),
         }
         Ok(())
     }
 
     /// The reply is in the log, or not.
-    pub(in crate::broker) fn reply_stored(
+    pub(in crate::broker) fn on_reply_stored(
         &mut self,
-        took: Duration,
-        (reply, taken, goal): (&Reply, Result<(), Error>, Goal),
+        elapsed: Duration,
+        (reply, push_result, goal): (&PendingReply, Result<(), Error>, Durability),
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => return reply_not_stored(&mut self.stats, &self.turn, reply, taken, &error, actions),
+            Err(error) => return on_reply_store_failed(&mut self.stats, &self.turn, reply, push_result, &error, actions),
         };
-        self.stats.appended(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
+        self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
         // A failure is told at once: a flush that is late would make a success of it.
-        let waits = taken.is_ok() && !goal.is_reached_at_once();
-        let after = if waits { After::Stored { goal, end: appended.end } } else { After::Nothing };
+        let waits = push_result.is_ok() && !goal.is_immediate();
+        let after = if waits { ResponseGate::Stored { durability: goal, end: appended.end } } else { ResponseGate::Immediate };
         if !waits {
-            self.stats.put_took(took);
+            self.stats.record_put_latency(elapsed);
         }
-        let response = told(&self.turn, taken, reply.queue, Some(&appended));
-        self.answer(reply.to, Answer { response, after }, actions);
+        let response = response_to_replier(&self.turn, push_result, reply.queue, Some(&appended));
+        self.respond(reply.to, GatedResponse { response, gate: after }, actions);
     }
 }
 
 /// The asker has answered, or not.
-pub(in crate::broker) fn reply_pushed(
+pub(in crate::broker) fn on_reply_pushed(
     leadership: &Leadership,
     stats: &mut Stats,
     turn: &Turn,
-    reply: Box<Reply>,
-    answer: Result<Command, String>,
+    reply: Box<PendingReply>,
+    response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
-    let taken = taken(&reply.message.properties, answer);
-    store_reply(leadership, stats, turn, reply, taken, actions);
+    let result = push_result(&reply.message.properties, response);
+    store_reply(leadership, stats, turn, reply, result, actions);
 }
 
 fn store_reply(
     leadership: &Leadership,
     stats: &mut Stats,
     turn: &Turn,
-    reply: Box<Reply>,
-    taken: Result<(), Error>,
+    reply: Box<PendingReply>,
+    push_result: Result<(), Error>,
     actions: &mut Vec<Action>,
 ) {
-    if let Err(error) = &taken {
+    if let Err(error) = &push_result {
         let (broker, client) = (&turn.identity, reply.message.born_host);
         tracing::info!(%broker, %client, %error, "a reply has not reached who asked");
     }
     if !turn.config.requests.store_replies {
-        let response = told(turn, taken, reply.queue, None);
+        let response = response_to_replier(turn, push_result, reply.queue, None);
         return actions.push(Action::Reply { to: reply.to, response });
     }
-    match leadership.goal(turn, reply.waits_for_store) {
+    match leadership.durability_goal(turn, reply.waits_for_store) {
         Ok(goal) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
-            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, taken, goal } });
+            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability: goal } });
         }
-        Err(error) => reply_not_stored(stats, turn, &reply, taken, &error, actions),
+        Err(error) => on_reply_store_failed(stats, turn, &reply, push_result, &error, actions),
     }
 }
 
-fn reply_not_stored(
+fn on_reply_store_failed(
     stats: &mut Stats,
     turn: &Turn,
-    reply: &Reply,
-    taken: Result<(), Error>,
+    reply: &PendingReply,
+    push_result: Result<(), Error>,
     error: &Error,
     actions: &mut Vec<Action>,
 ) {
     stats.put_failed += 1;
     tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "a reply is not stored");
-    let response = told(turn, taken, reply.queue, None);
+    let response = response_to_replier(turn, push_result, reply.queue, None);
     actions.push(Action::Reply { to: reply.to, response });
 }
 
 /// Where the client takes its reply that has asked.
-fn asker(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
+fn requester_connection(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
     let name = key::MESSAGE_REPLY_TO_CLIENT;
     let client = properties::get(properties, name)
         .ok_or_else(|| Error::Failed { reason: format!("reply message properties[{name}] is null") })?;
@@ -180,7 +180,7 @@ fn asker(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
 }
 
 /// The reply as the asker gets it.
-fn pushed(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
+fn push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
     let mut properties = header.properties.unwrap_or_default().to_owned();
     properties::set(&mut properties, key::PUSH_REPLY_TIME, &turn.time.wall.0.to_string());
     let (born_host, store_host) = (client.remote.to_string(), turn.store_host().to_string());
@@ -206,19 +206,19 @@ fn pushed(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -
 }
 
 /// Whether the asker has taken the reply with these properties.
-fn taken(properties: &[u8], answer: Result<Command, String>) -> Result<(), Error> {
-    let why = match answer {
-        Ok(answer) if answer.code == response::SUCCESS => return Ok(()),
-        Ok(answer) => answer.remark.unwrap_or_else(|| format!("it answers with code {}", answer.code)),
+fn push_result(properties: &[u8], response: Result<Command, String>) -> Result<(), Error> {
+    let reason = match response {
+        Ok(response) if response.code == response::SUCCESS => return Ok(()),
+        Ok(response) => response.remark.unwrap_or_else(|| format!("it answers with code {}", response.code)),
         Err(error) => error,
     };
     let client = properties::get_stored(properties, key::MESSAGE_REPLY_TO_CLIENT).unwrap_or_default();
-    Err(Error::Failed { reason: format!("push reply message to {client} fail: {why}") })
+    Err(Error::Failed { reason: format!("push reply message to {client} fail: {reason}") })
 }
 
 /// What the replier is told: whether the asker has the reply, and where it is stored, if it is.
-fn told(turn: &Turn, taken: Result<(), Error>, queue: QueueId, stored: Option<&Appended>) -> Command {
-    let mut answer = taken.map_or_else(|error| error.to_response(), |()| ok());
+fn response_to_replier(turn: &Turn, push_result: Result<(), Error>, queue: QueueId, stored: Option<&Appended>) -> Command {
+    let mut response = push_result.map_or_else(|error| error.to_response(), |()| ok());
     let id = stored.and_then(|appended| appended.physical.first());
     let id = id.map(|offset| message_id::encode(turn.store_host(), *offset));
     SendResponse {
@@ -228,8 +228,8 @@ fn told(turn: &Turn, taken: Result<(), Error>, queue: QueueId, stored: Option<&A
         queue_offset: stored.map_or(QueueOffset(0), |appended| appended.queue_offset),
         ..SendResponse::default()
     }
-    .encode(&mut answer.ext);
-    answer.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
-    answer.ext.set_text(key::TRACE_SWITCH, if turn.config.requests.trace_on { "true" } else { "false" });
-    answer
+    .encode(&mut response.ext);
+    response.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
+    response.ext.set_text(key::TRACE_SWITCH, if turn.config.requests.trace_on { "true" } else { "false" });
+    response
 }

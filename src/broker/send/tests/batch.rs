@@ -37,7 +37,7 @@ fn each_message_of_a_batch_waits_for_its_own_delay() {
 }
 
 #[test]
-fn a_batch_that_cannot_be_honoured_is_refused_whole() {
+fn a_batch_with_an_illegal_message_is_rejected_entirely() {
     let mut bench = bench("");
     for (shared, second) in [("", "TRAN_MSG\u{1}true"), ("", "TIMER_DELAY_SEC\u{1}soon"), ("DELAY\u{1}1", "")] {
         assert_eq!(send_batch(&mut bench, shared, &[("a", ""), ("b", second)]), response::MESSAGE_ILLEGAL);
@@ -46,7 +46,7 @@ fn a_batch_that_cannot_be_honoured_is_refused_whole() {
 }
 
 #[test]
-fn a_message_of_a_batch_reaches_its_lite_topic_and_loses_its_old_handle() {
+fn batch_messages_reach_lite_topics_and_lose_stale_pop_handles() {
     let mut bench = Bench::new();
     update_topic(&mut bench, "t", &[("attributes", "+message.type=LITE")]);
     assert_eq!(send_batch(&mut bench, "", &[("a", "POP_CK\u{1}old"), ("b", "__LITE_TOPIC\u{1}l")]), 0);

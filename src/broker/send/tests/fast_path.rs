@@ -12,10 +12,10 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
-use crate::store::{KeyQuery, Patience, Unit};
+use crate::store::{KeyQuery, ReadMode, Unit};
 
-const USUAL: [&str; 7] = ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
-const RARE: [&str; 8] = [
+const COMMON_PROPERTIES: [&str; 7] = ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
+const RARE_PROPERTIES: [&str; 8] = [
     "DELAY=2;",
     "DELAY=-1;",
     "TRAN_MSG=true;",
@@ -27,7 +27,7 @@ const RARE: [&str; 8] = [
 ];
 
 fn properties() -> impl Strategy<Value = String> {
-    let pairs = prop::collection::vec(prop_oneof![10 => select(&USUAL[..]), 1 => select(&RARE[..])], 0..5);
+    let pairs = prop::collection::vec(prop_oneof![10 => select(&COMMON_PROPERTIES[..]), 1 => select(&RARE_PROPERTIES[..])], 0..5);
     pairs.prop_map(|pairs| pairs.concat().replace('=', "\u{1}").replace(';', "\u{2}"))
 }
 
@@ -56,19 +56,19 @@ fn send() -> impl Strategy<Value = Command> {
 }
 
 /// The log, the units of its queues, and what the index finds for the keys of its records.
-fn stored(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
+fn store_contents(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
     let view = bench.machine.store.view();
-    let log = view.log_bytes(PhysicalOffset(0), 1 << 20, Patience::MayBlock).unwrap().unwrap_or_default();
+    let log = view.log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
     let (mut units, mut found) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
         for queue in queues {
-            let unit = |offset| view.queue_unit(&topic, queue, QueueOffset(offset), Patience::MayBlock).unwrap();
+            let unit = |offset| view.queue_unit(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
             units.extend((0..view.queue_range(&topic, queue).max.0).map(unit));
         }
     }
     for record in record::records(&log, BodyCrc::Check).map(Result::unwrap) {
         for (key, tag) in [(record.property(key::UNIQ_KEY).unwrap_or("a"), false), ("d", false), ("a", true)] {
-            let query = KeyQuery { topic: record.topic, key, tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
+            let query = KeyQuery { topic: record.topic, key, is_tag: tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
             found.push(view.query_key(&query).unwrap().records);
         }
     }
@@ -76,7 +76,7 @@ fn stored(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
 }
 
 #[test]
-fn a_message_goes_with_the_topic_that_is_deleted_in_the_same_turn() {
+fn a_message_is_deleted_with_its_topic_in_the_same_turn() {
     for is_prepared in [true, false] {
         let mut bench = Bench::new();
         bench.create_topic("T");
@@ -92,8 +92,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, rng_seed: prop::test_runner::RngSeed::Fixed(7), ..Default::default() })]
 
     #[test]
-    fn both_ways_store_and_answer_the_same(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
-        prop_assume!(sends.iter().any(|send| PlainSend::of(send, client(1).remote).is_some()));
+    fn fast_and_general_paths_store_and_respond_identically(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
+        prop_assume!(sends.iter().any(|send| PlainSend::prepare(send, client(1).remote).is_some()));
         let [short, long] = [true, false].map(|is_prepared| {
             let mut bench = Bench::with(&format!("flushDiskType = \"{flush}_FLUSH\""));
             bench.create_topic("T");
@@ -102,6 +102,6 @@ proptest! {
         });
         prop_assert_eq!(short.replies.len(), sends.len());
         prop_assert_eq!(&short.replies, &long.replies);
-        prop_assert_eq!(stored(&short), stored(&long));
+        prop_assert_eq!(store_contents(&short), store_contents(&long));
     }
 }

@@ -15,7 +15,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::store::Patience;
+use crate::store::ReadMode;
 
 /// A send with some header fields changed.
 fn send(bench: &mut Bench, topic: &str, changes: &[(&str, &str)], body: &str) -> Command {
@@ -25,28 +25,28 @@ fn send(bench: &mut Bench, topic: &str, changes: &[(&str, &str)], body: &str) ->
     bench.ask(SEND_MESSAGE_V2, &fields, body)
 }
 
-fn end(bench: &Bench, topic: &str, queue: i32) -> i64 {
+fn max_offset(bench: &Bench, topic: &str, queue: i32) -> i64 {
     bench.machine.core.turn.view.queue_range(topic, QueueId(queue)).max.0
 }
 
 /// Properties of the last message of a queue, as (name, value) of those asked for.
 fn property(bench: &Bench, topic: &str, queue: i32, name: &str) -> Option<String> {
-    let last = QueueOffset(end(bench, topic, queue) - 1);
+    let last = QueueOffset(max_offset(bench, topic, queue) - 1);
     let unit =
-        bench.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, Patience::MayBlock).unwrap().unwrap();
-    let record = bench.machine.core.turn.view.record_at(unit.physical, Patience::MayBlock).unwrap().unwrap();
+        bench.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
+    let record = bench.machine.core.turn.view.record_at(unit.physical, ReadMode::Blocking).unwrap().unwrap();
     let message = RecordView::parse(&record, BodyCrc::Check).unwrap();
     message.property(name).map(str::to_owned)
 }
 
 #[test]
-fn sends_are_checked_as_in_java() {
+fn sends_are_validated_as_in_java() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     let large = "x".repeat(2049);
     let mut check = |topic: &str, changes: &[(&str, &str)], body: &str, code: i32, remark: &str| {
-        let answer = send(&mut bench, topic, changes, body);
-        assert_eq!((answer.code, answer.remark.as_deref().unwrap_or_default()), (code, remark), "{topic} {changes:?}");
+        let response = send(&mut bench, topic, changes, body);
+        assert_eq!((response.code, response.remark.as_deref().unwrap_or_default()), (code, remark), "{topic} {changes:?}");
     };
     check("t", &[], "x", 0, "");
     check(
@@ -89,22 +89,22 @@ fn sends_are_checked_as_in_java() {
     let malformed =
         r#"SendMessageRequestHeader, SendMessageRequestHeaderV2: the field flag is "x", expected a 32-bit number"#;
     check("t", &[("h", "x")], "x", 1, malformed);
-    assert_eq!(end(&bench, "t", 0), 1);
+    assert_eq!(max_offset(&bench, "t", 0), 1);
 }
 
 /// The first message of a log used to end its broker when it said that it was rolled back: it stood where a damaged one does.
 #[test]
-fn a_message_of_no_transaction_is_read_whatever_its_flags_say() {
+fn transaction_flags_on_a_normal_message_are_ignored() {
     for flags in ["4", "8", "12"] {
         let mut bench = Bench::new();
         bench.create_topic("t");
         assert_eq!(send(&mut bench, "t", &[("f", flags)], "one").code, 0);
-        assert_eq!(end(&bench, "t", 0), 1, "sysFlag {flags}");
+        assert_eq!(max_offset(&bench, "t", 0), 1, "sysFlag {flags}");
     }
 }
 
 #[test]
-fn permissions_are_kept() {
+fn write_permissions_are_enforced() {
     let mut bench = Bench::with("brokerPermission = 4");
     let fields = crate::broker::testing::topic_fields("ordered");
     let ordered: Vec<_> = fields.into_iter().filter(|(name, _)| *name != "order").chain([("order", "true")]).collect();
@@ -122,57 +122,57 @@ fn permissions_are_kept() {
 }
 
 #[test]
-fn an_unknown_topic_is_made_after_tbw102() {
+fn an_unknown_topic_is_auto_created_from_tbw102() {
     let mut bench = Bench::new();
-    let answer = send(&mut bench, "new", &[], "x");
-    assert_eq!((answer.code, answer.ext.get("queueOffset")), (0, Some("0")));
-    let (_, topic) = bench.machine.core.catalogue.topics.get("new").unwrap();
+    let response = send(&mut bench, "new", &[], "x");
+    assert_eq!((response.code, response.ext.get("queueOffset")), (0, Some("0")));
+    let (_, topic) = bench.machine.core.metadata.topics.get("new").unwrap();
     assert_eq!((topic.write_queue_nums, topic.read_queue_nums, topic.perm), (4, 4, 6));
     let mut bench = Bench::with("autoCreateTopicEnable = false");
     assert_eq!(send(&mut bench, "new", &[], "x").code, 17);
 }
 
 #[test]
-fn the_broker_adds_what_clients_rely_on() {
+fn the_broker_adds_system_properties_and_response_fields() {
     let mut bench = Bench::new();
     bench.create_topic("t");
-    let answer = send(&mut bench, "t", &[("i", "KEYS\u{1}k\u{2}POP_CK\u{1}x\u{2}")], "x");
-    assert_eq!(answer.ext.get("msgId"), Some("7F00000100002A9F0000000000000000"));
-    assert_eq!((answer.ext.get("MSG_REGION"), answer.ext.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
+    let response = send(&mut bench, "t", &[("i", "KEYS\u{1}k\u{2}POP_CK\u{1}x\u{2}")], "x");
+    assert_eq!(response.ext.get("msgId"), Some("7F00000100002A9F0000000000000000"));
+    assert_eq!((response.ext.get("MSG_REGION"), response.ext.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
     let names = ["KEYS", "MSG_REGION", "TRACE_ON", "CLUSTER", "POP_CK"];
     let values = names.map(|name| property(&bench, "t", 0, name).unwrap_or_default());
     assert_eq!(values, ["k", "DefaultRegion", "true", "c", ""]);
-    assert_eq!(property(&bench, "t", 0, "UNIQ_KEY").as_deref(), answer.ext.get("transactionId"));
+    assert_eq!(property(&bench, "t", 0, "UNIQ_KEY").as_deref(), response.ext.get("transactionId"));
 }
 
 #[test]
-fn sync_flush_answers_after_the_sync() {
+fn sync_flush_responds_after_the_fsync() {
     let mut bench = Bench::with("flushDiskType = \"SYNC_FLUSH\"");
     bench.create_topic("t");
     assert_eq!(send(&mut bench, "t", &[], "x").code, 0);
     bench.jobs_run = false;
-    let waits = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
-    let hurries = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
-    assert_eq!((bench.answer(waits), bench.answer(hurries).unwrap().code), (None, 0));
+    let waiting_send = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
+    let no_wait_send = bench.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
+    assert_eq!((bench.answer(waiting_send), bench.answer(no_wait_send).unwrap().code), (None, 0));
     bench.pass(5_000);
-    assert_eq!(bench.answer(waits).unwrap().code, 10);
+    assert_eq!(bench.answer(waiting_send).unwrap().code, 10);
 }
 
 #[test]
-fn delayed_messages_come_when_they_are_due() {
+fn delayed_messages_are_delivered_when_due() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     assert_eq!(send(&mut bench, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
-    assert_eq!((end(&bench, "t", 0), end(&bench, "SCHEDULE_TOPIC_XXXX", 1)), (0, 1));
+    assert_eq!((max_offset(&bench, "t", 0), max_offset(&bench, "SCHEDULE_TOPIC_XXXX", 1)), (0, 1));
     bench.pass(4_999);
-    assert_eq!(end(&bench, "t", 0), 0);
+    assert_eq!(max_offset(&bench, "t", 0), 0);
     bench.pass(1);
-    assert_eq!(end(&bench, "t", 0), 1);
+    assert_eq!(max_offset(&bench, "t", 0), 1);
     assert_eq!(property(&bench, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
 }
 
 /// Messages and bytes under a name of Java's statistics.
-fn counted(bench: &mut Bench, name: &str, key: &str) -> u64 {
+fn stat_total(bench: &mut Bench, name: &str, key: &str) -> u64 {
     bench.machine.core.stats.find(name, key).map_or(0, Series::total)
 }
 
@@ -182,15 +182,15 @@ fn a_delivered_message_counts_for_its_real_topic() {
     bench.create_topic("t");
     assert_eq!(send(&mut bench, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
     let names = ["TOPIC_PUT_NUMS", "TOPIC_PUT_SIZE"];
-    let of_topic = |bench: &mut Bench, topic: &str| names.map(|name| counted(bench, name, topic));
+    let of_topic = |bench: &mut Bench, topic: &str| names.map(|name| stat_total(bench, name, topic));
     let record = of_topic(&mut bench, "SCHEDULE_TOPIC_XXXX")[1];
     assert_eq!(record, bench.machine.core.turn.view.usage().log_bytes.unsigned_abs(), "the whole record counts");
-    assert_eq!((of_topic(&mut bench, "t"), counted(&mut bench, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
+    assert_eq!((of_topic(&mut bench, "t"), stat_total(&mut bench, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
     bench.pass(5_000);
     let copy = bench.machine.core.turn.view.usage().log_bytes.unsigned_abs() - record;
-    assert_eq!((of_topic(&mut bench, "t"), counted(&mut bench, "BROKER_PUT_NUMS", "c")), ([1, copy], 2));
+    assert_eq!((of_topic(&mut bench, "t"), stat_total(&mut bench, "BROKER_PUT_NUMS", "c")), ([1, copy], 2));
     let taken = ["GROUP_GET_NUMS", "GROUP_GET_SIZE"]
-        .map(|name| counted(&mut bench, name, "SCHEDULE_TOPIC_XXXX@SCHEDULE_CONSUMER"));
+        .map(|name| stat_total(&mut bench, name, "SCHEDULE_TOPIC_XXXX@SCHEDULE_CONSUMER"));
     assert_eq!(taken, [1, copy]);
     let snapshot = bench.snapshot();
     let incoming: Vec<_> = snapshot
@@ -203,7 +203,7 @@ fn a_delivered_message_counts_for_its_real_topic() {
 }
 
 #[test]
-fn puts_take_as_long_as_the_write_of_their_batch() {
+fn put_latency_includes_the_batch_write() {
     let shown = |lines: &str| {
         let mut bench = Bench::with(lines);
         bench.create_topic("t");
@@ -214,8 +214,8 @@ fn puts_take_as_long_as_the_write_of_their_batch() {
         bench.jobs_run = true;
         bench.pass(7);
         bench.pass(1_000);
-        let answer = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
-        let table = json::from_java::<KvTable>(&answer.body.to_bytes()).unwrap().table;
+        let response = bench.ask(GET_BROKER_RUNTIME_INFO, &[], "");
+        let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
     // The message and its delivery; with SYNC_FLUSH the producer waits for a sync that comes 7 ms later.
@@ -233,26 +233,26 @@ fn send_back(bench: &mut Bench, offset: &str, level: &str, max: &str) -> Command
 }
 
 #[test]
-fn a_message_given_back_is_retried_or_buried() {
+fn a_sent_back_message_is_retried_or_dead_lettered() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     bench.create_group("g");
     send(&mut bench, "t", &[], "x");
     assert_eq!(send_back(&mut bench, "0", "0", "16").code, 0);
-    assert_eq!(end(&bench, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
+    assert_eq!(max_offset(&bench, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
     bench.pass(10_000);
-    assert_eq!(end(&bench, "%RETRY%g", 0), 1);
+    assert_eq!(max_offset(&bench, "%RETRY%g", 0), 1);
     let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| property(&bench, "%RETRY%g", 0, name).unwrap_or_default());
     assert_eq!(names, ["t", "%RETRY%g"]);
     assert_eq!(send_back(&mut bench, "0", "-1", "16").code, 0);
     assert_eq!(send_back(&mut bench, "0", "0", "0").code, 0);
-    assert_eq!(end(&bench, "%DLQ%g", 0), 2);
+    assert_eq!(max_offset(&bench, "%DLQ%g", 0), 2);
     assert_eq!(shown(&send_back(&mut bench, "7", "0", "16")).0, 1);
     let stats = bench.ask(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
     assert_eq!(stats.code, 0);
     let snapshot = bench.snapshot();
     let of_group: Vec<_> =
-        snapshot.outgoing.iter().map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead)).collect();
+        snapshot.outgoing.iter().map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead_lettered)).collect();
     assert_eq!(of_group, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
     let stored = snapshot.incoming.iter().filter(|counts| counts.messages > 0);
     let kinds: Vec<_> = stored.map(|counts| (&*counts.topic, counts.kind.as_str())).collect();
@@ -260,7 +260,7 @@ fn a_message_given_back_is_retried_or_buried() {
 }
 
 #[test]
-fn a_message_given_back_waits_for_nobody() {
+fn send_back_waits_for_neither_flush_nor_replication() {
     let lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
     let mut bench = Bench::with(lines);
     bench.create_topic("t");
@@ -274,14 +274,14 @@ fn a_message_given_back_waits_for_nobody() {
 }
 
 /// Messages in each queue of a topic that consumers read, and in all others.
-fn found(bench: &Bench, topic: &str) -> (Vec<i64>, i64) {
-    let readable = bench.machine.core.catalogue.topics.get(topic).unwrap().1.read_queue_nums;
-    let hidden = (readable..16).map(|queue| end(bench, topic, queue)).sum();
-    ((0..readable).map(|queue| end(bench, topic, queue)).collect(), hidden)
+fn message_counts(bench: &Bench, topic: &str) -> (Vec<i64>, i64) {
+    let readable = bench.machine.core.metadata.topics.get(topic).unwrap().1.read_queue_nums;
+    let hidden = (readable..16).map(|queue| max_offset(bench, topic, queue)).sum();
+    ((0..readable).map(|queue| max_offset(bench, topic, queue)).collect(), hidden)
 }
 
 #[test]
-fn what_comes_late_comes_to_a_queue_that_is_read() {
+fn delayed_and_retried_messages_go_to_readable_queues() {
     let mut bench = Bench::new();
     let topic = |bench: &mut Bench, queues: &str| {
         let mut fields = topic_fields("t");
@@ -296,19 +296,19 @@ fn what_comes_late_comes_to_a_queue_that_is_read() {
     }
     topic(&mut bench, "4");
     // Its retry topic is there, with one queue, before the group wants four.
-    bench.machine.core.catalogue.topics.ensure(START, "%RETRY%g", 1, false, 0);
+    bench.machine.core.metadata.topics.get_or_create(START, "%RETRY%g", 1, false, 0);
     let group = r#"{"groupName":"g","retryQueueNums":4}"#;
     assert_eq!(bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group).code, 0);
     for _ in 0..8 {
         assert_eq!(send_back(&mut bench, "0", "1", "16").code, 0);
     }
     bench.pass(5_000);
-    assert_eq!(found(&bench, "t"), (vec![1, 1, 1, 1], 0));
-    assert_eq!(found(&bench, "%RETRY%g"), (vec![8], 0));
+    assert_eq!(message_counts(&bench, "t"), (vec![1, 1, 1, 1], 0));
+    assert_eq!(message_counts(&bench, "%RETRY%g"), (vec![8], 0));
 }
 
 #[test]
-fn batches_are_taken_apart() {
+fn batches_are_split_into_messages() {
     let mut bench = Bench::new();
     bench.create_topic("t");
     let mut body = Vec::new();
@@ -324,10 +324,10 @@ fn batches_are_taken_apart() {
     fields.retain(|(name, _)| *name != "m");
     fields.push(("m", "true"));
     let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, body));
-    let answer = bench.answer(id).unwrap();
-    assert_eq!((answer.code, answer.ext.get("queueOffset")), (0, Some("0")));
-    assert_eq!(answer.ext.get("msgId").map(|ids| ids.split(',').count()), Some(2));
-    assert_eq!(end(&bench, "t", 1), 2);
+    let response = bench.answer(id).unwrap();
+    assert_eq!((response.code, response.ext.get("queueOffset")), (0, Some("0")));
+    assert_eq!(response.ext.get("msgId").map(|ids| ids.split(',').count()), Some(2));
+    assert_eq!(max_offset(&bench, "t", 1), 2);
     let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, "nonsense"));
     assert_eq!(bench.answer(id).unwrap().code, 13);
     let snapshot = bench.snapshot();

@@ -2,7 +2,7 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
-use crate::broker::send::handler::reply::Reply;
+use crate::broker::send::handler::reply::PendingReply;
 use crate::broker::testing::{Bench, START, command, send_fields, shown};
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -20,60 +20,60 @@ fn reply() -> Command {
 }
 
 /// What has gone to a client since the last call.
-fn pushed(bench: &mut Bench) -> (ConnectionId, Command, Box<Reply>) {
+fn take_pushed_reply(bench: &mut Bench) -> (ConnectionId, Command, Box<PendingReply>) {
     match bench.outside.pop() {
         Some(Action::PushReply { to, command, reply }) => (to, command, reply),
         other => panic!("{other:?}"),
     }
 }
 
-fn stored(bench: &Bench) -> i64 {
+fn stored_count(bench: &Bench) -> i64 {
     bench.machine.core.turn.view.queue_range(TOPIC, QueueId(0)).max.0
 }
 
 #[test]
-fn who_has_asked_gets_the_reply() {
+fn the_requester_receives_the_reply() {
     let mut bench = Bench::new();
     for connection in [1, 2, 3] {
         bench.beat(connection, "g", &["t"]);
     }
     let id = bench.send_from(1, reply());
-    let (to, command, reply) = pushed(&mut bench);
+    let (to, command, reply) = take_pushed_reply(&mut bench);
     assert_eq!((to, command.code, command.body.to_bytes().as_ref()), (ConnectionId(2), 326, &b"yes"[..]));
     let header = PushReplyRequest::decode(&command.ext).unwrap();
-    let given = header.properties.unwrap();
-    let values = ["CORRELATION_ID", "REPLY_TO_CLIENT", "PUSH_REPLY_TIME"].map(|name| properties::get(given, name));
+    let client_properties = header.properties.unwrap();
+    let values = ["CORRELATION_ID", "REPLY_TO_CLIENT", "PUSH_REPLY_TIME"].map(|name| properties::get(client_properties, name));
     assert_eq!(values, [Some("7"), Some("client-2"), Some(START.0.to_string().as_str())]);
     let expected = (TOPIC, "127.0.0.1:40001", "127.0.0.1:10911", START);
     assert_eq!((header.topic, header.born_host, header.store_host, header.store_timestamp), expected);
-    assert_eq!((bench.answer(id), stored(&bench)), (None, 0));
-    bench.event(Event::ReplyPushed { reply, answer: Ok(Command::default()) });
-    let answer = bench.answer(id).unwrap();
-    assert_eq!((answer.code, answer.ext.get("queueId"), answer.ext.get("queueOffset")), (0, Some("0"), Some("0")));
-    assert_eq!(answer.ext.get("msgId").map(str::len), Some(32));
-    assert_eq!(stored(&bench), 1);
+    assert_eq!((bench.answer(id), stored_count(&bench)), (None, 0));
+    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    let response = bench.answer(id).unwrap();
+    assert_eq!((response.code, response.ext.get("queueId"), response.ext.get("queueOffset")), (0, Some("0"), Some("0")));
+    assert_eq!(response.ext.get("msgId").map(str::len), Some(32));
+    assert_eq!(stored_count(&bench), 1);
 }
 
 #[test]
-fn a_reply_is_stored_as_one_of_no_transaction_and_pushed_as_it_came() {
+fn a_reply_is_pushed_unchanged_and_stored_without_transaction_flags() {
     let mut bench = Bench::new();
     bench.beat(2, "g", &["t"]);
     let mut fields = send_fields(TOPIC, "0", "REPLY_TO_CLIENT\u{1}client-2\u{2}");
     fields.retain(|(name, _)| *name != "f");
     fields.push(("f", "12"));
     let id = bench.send_from(1, command(SEND_REPLY_MESSAGE_V2, &fields, "yes"));
-    let (_, command, reply) = pushed(&mut bench);
+    let (_, command, reply) = take_pushed_reply(&mut bench);
     assert_eq!(PushReplyRequest::decode(&command.ext).unwrap().sys_flag, 12);
-    bench.event(Event::ReplyPushed { reply, answer: Ok(Command::default()) });
-    assert_eq!((bench.answer(id).unwrap().code, stored(&bench)), (0, 1));
+    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    assert_eq!((bench.answer(id).unwrap().code, stored_count(&bench)), (0, 1));
 }
 
 #[test]
-fn the_replier_learns_that_nobody_has_it() {
+fn a_failed_push_is_reported_to_the_replier() {
     let mut bench = Bench::new();
-    let nobody = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
+    let without_requester = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
     for (command, remark) in [
-        (nobody, "reply message properties[REPLY_TO_CLIENT] is null"),
+        (without_requester, "reply message properties[REPLY_TO_CLIENT] is null"),
         (reply(), "push reply message fail, channel of <client-2> not found."),
     ] {
         let id = bench.send(command);
@@ -81,48 +81,48 @@ fn the_replier_learns_that_nobody_has_it() {
     }
     bench.beat(2, "g", &["t"]);
     let refusal = Command { code: 1, remark: Some("process reply message fail".to_owned()), ..Command::default() };
-    for (answer, why) in [(Ok(refusal), "process reply message fail"), (Err("no answer".to_owned()), "no answer")] {
+    for (response, why) in [(Ok(refusal), "process reply message fail"), (Err("no answer".to_owned()), "no answer")] {
         let id = bench.send(reply());
-        let (_, _, reply) = pushed(&mut bench);
-        bench.event(Event::ReplyPushed { reply, answer });
+        let (_, _, reply) = take_pushed_reply(&mut bench);
+        bench.event(Event::ReplyPushed { reply, response });
         let remark = format!("push reply message to client-2 fail: {why}");
         assert_eq!(shown(&bench.answer(id).unwrap()), (1, remark, String::new()));
     }
-    assert_eq!(stored(&bench), 4);
-    bench.event(Event::Closed(ConnectionId(2)));
+    assert_eq!(stored_count(&bench), 4);
+    bench.event(Event::ConnectionClosed(ConnectionId(2)));
     let id = bench.send(reply());
     assert_eq!(bench.answer(id).unwrap().code, 1);
 }
 
 #[test]
-fn replies_are_stored_where_that_is_wanted() {
+fn replies_are_not_stored_when_storing_is_disabled() {
     let mut bench = Bench::with("storeReplyMessageEnable = false");
     bench.beat(2, "g", &["t"]);
     let id = bench.send(reply());
-    let (_, _, reply) = pushed(&mut bench);
-    bench.event(Event::ReplyPushed { reply, answer: Ok(Command::default()) });
-    let answer = bench.answer(id).unwrap();
-    assert_eq!((answer.code, answer.ext.get("msgId"), stored(&bench)), (0, Some("0"), 0));
+    let (_, _, reply) = take_pushed_reply(&mut bench);
+    bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    let response = bench.answer(id).unwrap();
+    assert_eq!((response.code, response.ext.get("msgId"), stored_count(&bench)), (0, Some("0"), 0));
 }
 
 #[test]
-fn a_late_flush_makes_no_success_of_a_failure() {
+fn a_flush_timeout_does_not_hide_a_failed_push() {
     let mut bench = Bench::with("flushDiskType = \"SYNC_FLUSH\"");
     bench.beat(2, "g", &["t"]);
     bench.jobs_run = false;
     let taken = bench.send(reply());
-    let (_, _, first) = pushed(&mut bench);
-    bench.event(Event::ReplyPushed { reply: first, answer: Ok(Command::default()) });
+    let (_, _, first) = take_pushed_reply(&mut bench);
+    bench.event(Event::ReplyPushed { reply: first, response: Ok(Command::default()) });
     let refused = bench.send(reply());
-    let (_, _, second) = pushed(&mut bench);
-    bench.event(Event::ReplyPushed { reply: second, answer: Err("no answer".to_owned()) });
+    let (_, _, second) = take_pushed_reply(&mut bench);
+    bench.event(Event::ReplyPushed { reply: second, response: Err("no answer".to_owned()) });
     assert_eq!((bench.answer(taken), bench.answer(refused).unwrap().code), (None, 1));
     bench.pass(5_000);
     assert_eq!(bench.answer(taken).unwrap().code, 10);
 }
 
 #[test]
-fn a_slave_takes_no_reply() {
+fn a_slave_rejects_replies() {
     let mut bench = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
     let id = bench.send(reply());
     assert_eq!(bench.answer(id).unwrap().code, 14);

@@ -9,9 +9,9 @@ use crate::protocol::topic_name::TRANSACTION_HALF;
 
 /// Sends the first message of `from` to the topic `u`, as a producer of `group`.
 fn forward(bench: &mut Bench, from: &str, group: &str, changes: &[(&str, &str)]) {
-    let mut given = String::from_utf8(messages(bench, from)[0].properties.to_vec()).unwrap();
-    changes.iter().for_each(|(name, value)| properties::set(&mut given, name, value));
-    let fields = [&send_fields("u", "0", &given)[..], &[("a", group)]].concat();
+    let mut client_properties = String::from_utf8(messages(bench, from)[0].properties.to_vec()).unwrap();
+    changes.iter().for_each(|(name, value)| properties::set(&mut client_properties, name, value));
+    let fields = [&send_fields("u", "0", &client_properties)[..], &[("a", group)]].concat();
     assert_eq!(bench.ask(request::SEND_MESSAGE_V2, &fields, "again").code, 0);
 }
 
@@ -26,7 +26,7 @@ fn seconds_to_arrive(bench: &mut Bench) -> Option<i64> {
 }
 
 #[test]
-fn the_new_delay_counts_whatever_delay_was_served_before() {
+fn a_new_delay_overrides_an_elapsed_one() {
     let start = crate::broker::testing::START;
     let (first_time, new_time) = (start.plus(1_000).to_string(), start.plus(7_000).to_string());
     let delays = |seconds, millis, time, level| {
@@ -72,7 +72,7 @@ fn a_committed_message_is_forwarded_as_an_ordinary_one() {
 }
 
 #[test]
-fn a_retried_message_that_is_forwarded_forgets_its_retry() {
+fn a_forwarded_message_loses_its_retry_properties() {
     let mut bench = bench("");
     send(&mut bench, "t", "first", &[("colour", "red")]);
     let fields = [("offset", "0"), ("group", "g"), ("delayLevel", "-1")];

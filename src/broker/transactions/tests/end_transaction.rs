@@ -1,6 +1,6 @@
 //! A commit or rollback stays in force in whatever state it arrives, and repeating it changes nothing.
 
-use super::{COMMIT, Half, ROLLBACK, ROUND, asked, end, prepare, resume, word};
+use super::{COMMIT, HalfReceipt, ROLLBACK, CHECK_INTERVAL, collect_checks, end, prepare, resume, end_request};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bench, bodies, expire_first_file};
@@ -8,17 +8,17 @@ use crate::broker::testing::{Bench, client};
 use crate::protocol::codes::response::ILLEGAL_OPERATION;
 
 /// Brings a new transaction into a state, and returns the half message that the producer names.
-type Reach = fn(&mut Bench, Half) -> Half;
+type StateSetup = fn(&mut Bench, HalfReceipt) -> HalfReceipt;
 
-fn give_up(bench: &mut Bench, half: Half) -> Half {
-    assert_eq!([(); 2].map(|()| asked(bench, ROUND).len()), [1, 0]);
+fn give_up(bench: &mut Bench, half: HalfReceipt) -> HalfReceipt {
+    assert_eq!([(); 2].map(|()| collect_checks(bench, CHECK_INTERVAL).len()), [1, 0]);
     half
 }
 
-const STATES: [(&str, Reach); 5] = [
+const STATES: [(&str, StateSetup); 5] = [
     ("new", |_, half| half),
-    ("checked, first copy", |bench, half| asked(bench, ROUND).pop().and(Some(half)).unwrap()),
-    ("checked, second copy", |bench, _| asked(bench, ROUND).remove(0)),
+    ("checked, first copy", |bench, half| collect_checks(bench, CHECK_INTERVAL).pop().and(Some(half)).unwrap()),
+    ("checked, second copy", |bench, _| collect_checks(bench, CHECK_INTERVAL).remove(0)),
     ("given up", give_up),
     ("resumed", |bench, half| {
         let half = give_up(bench, half);
@@ -30,12 +30,12 @@ const STATES: [(&str, Reach); 5] = [
 #[test]
 fn a_decision_is_final_in_every_state() {
     let decisions = [(COMMIT, ROLLBACK, "a"), (ROLLBACK, COMMIT, "")];
-    for ((state, reach), (decision, opposite, expected)) in
+    for ((state, set_up), (decision, opposite, expected)) in
         STATES.iter().flat_map(|state| decisions.map(|d| (state, d)))
     {
         let mut bench = bench("transactionCheckMax = 1");
         let first = prepare(&mut bench, "a", &[]);
-        let half = reach(&mut bench, first.clone());
+        let half = set_up(&mut bench, first.clone());
         assert_eq!(end(&mut bench, &half, decision), 0, "{state}");
         let counts = bench.snapshot().transactions[0].1;
         assert_eq!((counts.open, counts.commits.iter().sum::<u64>() + counts.rollbacks), (0, 1), "{state}");
@@ -52,7 +52,7 @@ fn a_decision_is_final_in_every_state() {
                 ];
                 assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
             }
-            assert!(asked(&mut bench, ROUND).is_empty(), "{decision} when {state}");
+            assert!(collect_checks(&mut bench, CHECK_INTERVAL).is_empty(), "{decision} when {state}");
             assert_eq!((bench.machine.store.written(), bench.snapshot().transactions), before, "{state}");
             assert_eq!(bodies(&bench, "t"), expected, "{state}");
         }
@@ -61,42 +61,42 @@ fn a_decision_is_final_in_every_state() {
 
 /// The round reads the half message, and the decision arrives before or after the result, or between its own read and the result.
 #[test]
-fn a_decision_that_races_with_a_round_stays_in_force() {
-    for (checks_max, lead, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {
+fn decision_racing_with_a_check_round_is_final() {
+    for (checks_max, order, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {
         let decisions = [(COMMIT, ROLLBACK, "a"), (ROLLBACK, COMMIT, "")];
-        (0..3).flat_map(move |lead| decisions.map(|decision| (checks_max, lead, decision)))
+        (0..3).flat_map(move |order| decisions.map(|decision| (checks_max, order, decision)))
     }) {
         let mut bench = bench(&format!("transactionCheckMax = {checks_max}"));
         prepare(&mut bench, "a", &[]);
-        let half = asked(&mut bench, ROUND).remove(0);
-        bench.now = bench.now.plus(ROUND);
+        let half = collect_checks(&mut bench, CHECK_INTERVAL).remove(0);
+        bench.now = bench.now.plus(CHECK_INTERVAL);
         let round = bench.single_turn(Vec::new());
         assert!(round.iter().any(|event| matches!(event, Event::TransactionsRead(_))), "the round reads");
         let request =
-            Event::Request { id: RequestId(u64::MAX), client: client(1), command: word(&half, decision, &[]) };
-        let own = bench.single_turn(vec![request]);
-        let turns = match lead {
-            0 => [own, round],
-            1 => [round, own],
-            _ => [round.into_iter().chain(own).collect(), Vec::new()],
+            Event::Request { id: RequestId(u64::MAX), client: client(1), command: end_request(&half, decision, &[]) };
+        let decision_events = bench.single_turn(vec![request]);
+        let turns = match order {
+            0 => [decision_events, round],
+            1 => [round, decision_events],
+            _ => [round.into_iter().chain(decision_events).collect(), Vec::new()],
         };
         let later: Vec<_> = turns.into_iter().flat_map(|events| bench.single_turn(events)).collect();
         later.into_iter().for_each(|event| bench.event(event));
         bench.pass(0);
-        let case = format!("{decision} with {checks_max} checks, order {lead}");
+        let case = format!("{decision} with {checks_max} checks, order {order}");
         assert_eq!(bench.answer(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
         assert_eq!(end(&mut bench, &half, opposite), ILLEGAL_OPERATION, "{case}");
         bench.outside.clear();
-        assert_eq!((asked(&mut bench, ROUND).len(), &*bodies(&bench, "t")), (0, expected), "{case}");
+        assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), &*bodies(&bench, "t")), (0, expected), "{case}");
     }
 }
 
 #[test]
-fn a_rollback_of_a_copy_made_for_retention_stays_in_force() {
+fn rollback_of_a_retention_copy_is_final() {
     let mut bench = bench("transactionCheckInterval = 100000");
     prepare(&mut bench, "a", &[]);
     expire_first_file(&mut bench);
-    let copy = asked(&mut bench, 10_000).remove(0);
+    let copy = collect_checks(&mut bench, 10_000).remove(0);
     assert_eq!(end(&mut bench, &copy, ROLLBACK), 0);
     let mut bench = bench.reopen();
     assert_eq!([end(&mut bench, &copy, COMMIT), resume(&mut bench, copy.physical)], [ILLEGAL_OPERATION; 2]);
@@ -107,7 +107,7 @@ fn a_repeated_decision_is_not_confirmed_before_the_first_is_on_disk() {
     let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
     let half = prepare(&mut bench, "a", &[]);
     bench.jobs_run = false;
-    bench.send_together(&[word(&half, COMMIT, &[]), word(&half, COMMIT, &[])], true);
+    bench.send_together(&[end_request(&half, COMMIT, &[]), end_request(&half, COMMIT, &[])], true);
     assert_eq!(bench.replies, []);
     bench.jobs_run = true;
     bench.pass(0);

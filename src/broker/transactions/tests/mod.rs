@@ -5,7 +5,7 @@ mod end_transaction;
 use std::sync::Arc;
 
 use crate::broker::engine::action::{Action, AfterEscape};
-use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
 use crate::broker::testing::messages::{bench, bodies, messages};
@@ -24,32 +24,32 @@ use crate::store::{Append, NewMessage};
 
 pub(crate) const COMMIT: &str = "8";
 pub(super) const ROLLBACK: &str = "12";
-pub(crate) const ROUND: i64 = 30_000;
-pub(crate) const ACTING: &str =
+pub(crate) const CHECK_INTERVAL: i64 = 30_000;
+pub(crate) const ACTING_MASTER_CONFIG: &str =
     "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
 /// What a producer knows of a half message.
 #[derive(Clone, Debug)]
-pub(crate) struct Half {
+pub(crate) struct HalfReceipt {
     pub(crate) id: String,
     pub(crate) offset: String,
     pub(crate) physical: PhysicalOffset,
 }
 
 /// Its body is its id.
-pub(crate) fn prepare(bench: &mut Bench, id: &str, more: &[(&str, &str)]) -> Half {
-    let given =
-        properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(more.iter().copied()));
-    let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &given), id.to_owned());
+pub(crate) fn prepare(bench: &mut Bench, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
+    let props =
+        properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));
+    let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &props), id.to_owned());
     send.ext.set("g", bench.now.wall);
     let sent = bench.send(send);
-    let answer = bench.answer(sent).unwrap();
-    assert_eq!(answer.code, 0, "{:?}", answer.remark);
-    let physical = message_id::decode(answer.ext.get("msgId").unwrap()).unwrap().1;
-    Half { id: id.to_owned(), offset: answer.ext.get("queueOffset").unwrap().to_owned(), physical }
+    let response = bench.answer(sent).unwrap();
+    assert_eq!(response.code, 0, "{:?}", response.remark);
+    let physical = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
+    HalfReceipt { id: id.to_owned(), offset: response.ext.get("queueOffset").unwrap().to_owned(), physical }
 }
 
-pub(crate) fn word(half: &Half, decision: &str, more: &[(&str, &str)]) -> Command {
+pub(crate) fn end_request(half: &HalfReceipt, decision: &str, extra: &[(&str, &str)]) -> Command {
     let physical = half.physical.to_string();
     let fields = [
         ("producerGroup", "p"),
@@ -59,16 +59,16 @@ pub(crate) fn word(half: &Half, decision: &str, more: &[(&str, &str)]) -> Comman
         ("msgId", &half.id),
         ("transactionId", &half.id),
     ];
-    command(request::END_TRANSACTION, &[&fields, more].concat(), "")
+    command(request::END_TRANSACTION, &[&fields, extra].concat(), "")
 }
 
-fn say(bench: &mut Bench, word: Command) -> i32 {
-    let id = bench.send(word);
+fn response_code(bench: &mut Bench, request: Command) -> i32 {
+    let id = bench.send(request);
     bench.answer(id).unwrap().code
 }
 
-pub(crate) fn end(bench: &mut Bench, half: &Half, decision: &str) -> i32 {
-    say(bench, word(half, decision, &[]))
+pub(crate) fn end(bench: &mut Bench, half: &HalfReceipt, decision: &str) -> i32 {
+    response_code(bench, end_request(half, decision, &[]))
 }
 
 pub(crate) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
@@ -77,15 +77,15 @@ pub(crate) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
 }
 
 /// What a producer is asked within so long.
-pub(crate) fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
+pub(crate) fn collect_checks(bench: &mut Bench, millis: i64) -> Vec<HalfReceipt> {
     bench.beat(1, "g", &[]);
     bench.pass(millis);
     let check = |action| match action {
-        Action::Push { command, .. } if command.code == request::CHECK_TRANSACTION_STATE => {
+        Action::NotifyClient { command, .. } if command.code == request::CHECK_TRANSACTION_STATE => {
             let (body, field) = (command.body.to_bytes(), |name| command.ext.get(name).unwrap().to_owned());
             let record = RecordView::parse(&body, BodyCrc::Check).unwrap();
             assert_eq!((record.topic, record.physical_offset.to_string()), ("t", field("commitLogOffset")));
-            Some(Half {
+            Some(HalfReceipt {
                 id: field("transactionId"),
                 offset: field("tranStateTableOffset"),
                 physical: record.physical_offset,
@@ -96,11 +96,11 @@ pub(crate) fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
     bench.outside.drain(..).filter_map(check).collect()
 }
 
-pub(crate) fn ids(halves: &[Half]) -> String {
+pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
 }
 
-fn position(bench: &Bench) -> Option<i64> {
+fn checkpoint_offset(bench: &Bench) -> Option<i64> {
     bench.machine.core.consumption.offsets.get(HALVES, GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
@@ -115,7 +115,7 @@ fn restart(bench: &mut Bench, added: Vec<NewMessage>, from: i64) {
             .unwrap();
     }
     let config = Arc::clone(&bench.machine.core.turn.config);
-    bench.machine.core = Core::new(config, bench.machine.store.view(), &Loaded::default(), bench.now, 8).unwrap();
+    bench.machine.core = Core::new(config, bench.machine.store.view(), &LoadedMetadata::default(), bench.now, 8).unwrap();
     bench.commit(HALVES, GROUP, from);
 }
 
@@ -126,7 +126,7 @@ fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
 }
 
 #[test]
-fn a_message_is_read_when_it_is_committed_and_once() {
+fn message_is_visible_once_and_only_after_commit() {
     let mut bench = bench("");
     let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
     assert_eq!((end(&mut bench, &a, "0"), bodies(&bench, "t")), (0, String::new()));
@@ -139,13 +139,13 @@ fn a_message_is_read_when_it_is_committed_and_once() {
     );
     let message = &messages(&bench, "t")[0];
     assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
-    assert_eq!(ids(&asked(&mut bench, ROUND)), "");
+    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "");
     let (_, counts) = bench.snapshot().transactions[0];
     assert_eq!((counts.open, counts.commits[0], counts.rollbacks), (0, 1, 1));
 }
 
 #[test]
-fn a_word_that_does_not_fit_changes_nothing() {
+fn mismatched_end_request_changes_nothing() {
     let mut bench = bench("");
     bench.produce("t", 1, "no half message", "");
     let a = prepare(&mut bench, "a", &[]);
@@ -157,13 +157,13 @@ fn a_word_that_does_not_fit_changes_nothing() {
         &[("transactionId", "b"), ("msgId", "b")],
         &[("commitOrRollback", "4")],
     ];
-    assert_eq!(wrong.map(|fields| say(&mut bench, word(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
+    assert_eq!(wrong.map(|fields| response_code(&mut bench, end_request(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
     assert_eq!(resume(&mut bench, PhysicalOffset(0)), 1);
-    assert_eq!((ids(&asked(&mut bench, ROUND)), bodies(&bench, "t")), ("a".to_owned(), String::new()));
+    assert_eq!((ids(&collect_checks(&mut bench, CHECK_INTERVAL)), bodies(&bench, "t")), ("a".to_owned(), String::new()));
 }
 
 #[test]
-fn transactions_can_be_switched_off_and_a_retry_is_none() {
+fn disabling_transactions_rejects_half_messages_but_not_retries() {
     let mut bench = bench("rejectTransactionMessage = true");
     assert_eq!(["t", "%RETRY%g"].map(|topic| bench.produce(topic, 0, "x", "TRAN_MSG\u{1}true").code), [16, 0]);
     assert_eq!(bodies(&bench, "%RETRY%g"), "x");
@@ -174,56 +174,56 @@ fn any_copy_ends_the_transaction() {
     for first in 0..3 {
         let mut bench = bench("");
         let mut copies = vec![prepare(&mut bench, "a", &[])];
-        (0..2).for_each(|_| copies.extend(asked(&mut bench, ROUND)));
+        (0..2).for_each(|_| copies.extend(collect_checks(&mut bench, CHECK_INTERVAL)));
         assert_eq!(ids(&copies), "aaa");
         copies.rotate_left(first);
         for copy in &copies {
             assert_eq!((end(&mut bench, copy, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
         }
-        assert_eq!((asked(&mut bench, ROUND).len(), &bodies(&bench, OPERATIONS)[..6]), (0, "0,1,2,"));
+        assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), &bodies(&bench, OPERATIONS)[..6]), (0, "0,1,2,"));
     }
 }
 
 #[test]
-fn nobody_is_asked_before_the_timeout_or_within_the_immunity() {
+fn no_check_back_before_the_timeout_or_during_immunity() {
     let mut bench = bench("transactionCheckInterval = 1000\ntransactionCheckMax = 1");
     prepare(&mut bench, "a", &[]);
     let [b, _, d] = [("b", "9"), ("c", "2"), ("d", "60")]
         .map(|(id, seconds)| prepare(&mut bench, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
-    let seconds: Vec<_> = (0..10).map(|_| ids(&asked(&mut bench, 1_000))).collect();
+    let seconds: Vec<_> = (0..10).map(|_| ids(&collect_checks(&mut bench, 1_000))).collect();
     assert_eq!(seconds, ["", "", "c", "", "", "a", "", "", "", "b"]);
     assert_eq!([&b, &d].map(|half| end(&mut bench, half, COMMIT)), [604, 0]);
-    assert_eq!(say(&mut bench, word(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
+    assert_eq!(response_code(&mut bench, end_request(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
     assert_eq!(bodies(&bench, "t"), "db");
 }
 
 #[test]
-fn what_was_given_up_can_be_resumed_or_committed_late() {
+fn given_up_transaction_can_be_resumed_or_committed_late() {
     let mut bench = bench("transactionCheckMax = 2");
     let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
-    assert_eq!([(); 4].map(|()| ids(&asked(&mut bench, ROUND))), ["ab", "ab", "", ""]);
+    assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut bench, CHECK_INTERVAL))), ["ab", "ab", "", ""]);
     assert_eq!(bodies(&bench, GIVEN_UP), "ab");
-    assert!(bench.machine.core.catalogue.topics.get(GIVEN_UP).is_some());
+    assert!(bench.machine.core.metadata.topics.get(GIVEN_UP).is_some());
     assert_eq!([(); 2].map(|()| resume(&mut bench, a.physical)), [0, 0]);
     assert_eq!([(); 2].map(|()| end(&mut bench, &b, COMMIT)), [0, 0]);
-    let again = asked(&mut bench, ROUND);
+    let again = collect_checks(&mut bench, CHECK_INTERVAL);
     assert_eq!((ids(&again), end(&mut bench, &again[0], COMMIT)), ("a".to_owned(), 0));
     restart(&mut bench, Vec::new(), 0);
     assert_eq!((resume(&mut bench, a.physical), end(&mut bench, &b, COMMIT)), (604, 0));
-    assert_eq!((asked(&mut bench, ROUND).len(), bodies(&bench, "t")), (0, "ba".to_owned()));
+    assert_eq!((collect_checks(&mut bench, CHECK_INTERVAL).len(), bodies(&bench, "t")), (0, "ba".to_owned()));
 }
 
 #[test]
-fn a_round_asks_about_many_step_by_step() {
+fn check_round_proceeds_in_batches() {
     let mut bench = bench("");
     for number in 0..150 {
         prepare(&mut bench, &number.to_string(), &[]);
     }
-    assert_eq!([ROUND, 10, 10, 10].map(|millis| asked(&mut bench, millis).len()), [64, 64, 22, 0]);
+    assert_eq!([CHECK_INTERVAL, 10, 10, 10].map(|millis| collect_checks(&mut bench, millis).len()), [64, 64, 22, 0]);
 }
 
 #[test]
-fn a_committed_message_counts_as_the_operation() {
+fn committed_message_counts_as_the_op_record() {
     let mut bench = bench("messageIndexEnable = false");
     let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut bench, id, &[]));
     let half = messages(&bench, HALVES).remove(1);
@@ -234,11 +234,11 @@ fn a_committed_message_counts_as_the_operation() {
     );
     assert_eq!(end(&mut bench, &c, COMMIT), 0, "it waits until the log is read");
     assert_eq!(bodies(&bench, OPERATIONS), "1,2,");
-    assert_eq!(ids(&asked(&mut bench, ROUND)), "a");
+    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "a");
 }
 
 #[test]
-fn copies_that_java_made_end_with_their_first() {
+fn copies_made_by_java_end_with_their_original() {
     for from in [0, 4] {
         let mut bench = bench("");
         let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut bench, id, &[]));
@@ -251,25 +251,25 @@ fn copies_that_java_made_end_with_their_first() {
             NewMessage { body: "1".into(), ..messages(&bench, OPERATIONS).remove(0) },
         ];
         restart(&mut bench, added, from);
-        assert_eq!(ids(&asked(&mut bench, ROUND)), "a", "from {from}");
+        assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "a", "from {from}");
     }
 }
 
 #[test]
-fn the_offset_passes_only_what_has_ended_on_disk() {
+fn checkpoint_passes_only_durably_ended_transactions() {
     let mut bench = bench("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
     bench.jobs_run = false;
     end(&mut bench, &a, COMMIT);
     (0..3).for_each(|_| bench.pass(1_000));
-    assert!(position(&bench) <= Some(0));
+    assert!(checkpoint_offset(&bench) <= Some(0));
     bench.jobs_run = true;
     (0..25).for_each(|_| bench.pass(1_000));
-    assert_eq!(position(&bench), Some(1));
+    assert_eq!(checkpoint_offset(&bench), Some(1));
     restart(&mut bench, Vec::new(), 9);
     bench.pass(0);
-    assert_eq!(position(&bench), Some(0), "that of a longer log goes back at once");
-    assert_eq!(ids(&asked(&mut bench, ROUND)), "b");
+    assert_eq!(checkpoint_offset(&bench), Some(0), "that of a longer log goes back at once");
+    assert_eq!(ids(&collect_checks(&mut bench, CHECK_INTERVAL)), "b");
 }
 
 #[test]
@@ -284,10 +284,10 @@ fn a_half_message_outlives_its_file() {
     std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for _ in 0..90 {
         bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
-        assert_eq!(ids(&asked(&mut bench, 1_000)), "");
+        assert_eq!(ids(&collect_checks(&mut bench, 1_000)), "");
     }
     assert!(!file.exists());
-    let check = asked(&mut bench, 10_000).remove(0);
+    let check = collect_checks(&mut bench, 10_000).remove(0);
     assert_eq!((end(&mut bench, &check, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
 }
 
@@ -296,85 +296,85 @@ fn an_acting_slave_hands_open_transactions_over_once() {
     let mut master = bench("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
     end(&mut master, &a, ROLLBACK);
-    let mut slave = Bench::with(ACTING);
+    let mut slave = Bench::with(ACTING_MASTER_CONFIG);
     [HALVES, OPERATIONS].iter().flat_map(|topic| messages(&master, topic)).for_each(|message| slave.copied(message));
     let round = |slave: &mut Bench, result: Result<(), String>| {
-        slave.pass(ROUND);
-        let mut handed = String::new();
+        slave.pass(CHECK_INTERVAL);
+        let mut escaped = String::new();
         for action in std::mem::take(&mut slave.outside) {
-            if let Action::Escape { message, then: then @ AfterEscape::Half { .. }, .. } = action {
-                handed.extend([&*message.topic, std::str::from_utf8(&message.body).unwrap()]);
+            if let Action::Escape { message, then: then @ AfterEscape::HalfMessage { .. }, .. } = action {
+                escaped.extend([&*message.topic, std::str::from_utf8(&message.body).unwrap()]);
                 slave.event(Event::Escaped { then, result: result.clone() });
             }
         }
-        (handed, position(slave))
+        (escaped, checkpoint_offset(slave))
     };
     assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "while it has a master");
-    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
     assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
     assert_eq!(round(&mut slave, Ok(())), (String::new(), Some(2)));
 }
 
 #[test]
-fn a_slave_that_steps_back_finishes_one_transaction_and_leaves_the_others_to_its_master() {
+fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
     let mut master = bench("");
     ["a", "b"].into_iter().for_each(|id| drop(prepare(&mut master, id, &[])));
-    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    let mut slave = Bench::with(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
-    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    slave.pass(ROUND);
+    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.pass(CHECK_INTERVAL);
     let Some(Action::Escape { then, .. }) = slave.outside.pop() else { panic!("nothing is handed over") };
-    let step_back = |slave: &mut Bench| slave.ask(crate::protocol::codes::own::STEP_BACK, &[], "").code;
-    assert_eq!(step_back(&mut slave), 2);
+    let step_down = |slave: &mut Bench| slave.ask(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
+    assert_eq!(step_down(&mut slave), 2);
     slave.event(Event::Escaped { then, result: Ok(()) });
-    assert_eq!((step_back(&mut slave), position(&slave)), (0, Some(1)));
+    assert_eq!((step_down(&mut slave), checkpoint_offset(&slave)), (0, Some(1)));
     (0..9).for_each(|_| slave.pass(1_000));
     assert!(!slave.outside.iter().any(|action| matches!(action, Action::Escape { .. })));
 }
 
 #[test]
-fn an_acting_slave_hands_nothing_over_that_its_offset_cannot_pass() {
+fn acting_slave_escapes_transactions_in_offset_order() {
     let mut master = bench("");
     prepare(&mut master, "a", &[]);
     for id in ["b", "c"] {
         prepare(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
     }
-    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    let mut slave = Bench::with(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
-    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     let mut round = |millis, refused: &str| {
         slave.pass(millis);
-        let mut taken = 0;
+        let mut stored_count = 0;
         while let Some(action) = slave.outside.pop() {
             if let Action::Escape { message, then, .. } = action {
                 let result = if message.body == refused { Err("no master".to_owned()) } else { Ok(()) };
-                taken += i32::from(result.is_ok());
+                stored_count += i32::from(result.is_ok());
                 slave.event(Event::Escaped { then, result });
             }
         }
-        (taken, position(&slave).unwrap_or(0))
+        (stored_count, checkpoint_offset(&slave).unwrap_or(0))
     };
-    assert_eq!([round(2_000, ""), round(ROUND, "b"), round(ROUND, "")], [(0, 0), (1, 1), (2, 3)]);
+    assert_eq!([round(2_000, ""), round(CHECK_INTERVAL, "b"), round(CHECK_INTERVAL, "")], [(0, 0), (1, 1), (2, 3)]);
 }
 
 #[test]
-fn a_message_is_the_same_whether_it_was_kept_or_read_for_its_commit() {
+fn committed_message_is_the_same_from_cache_or_log() {
     let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
-    for more in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
-        let [kept, read] = [false, true].map(|forgets| {
+    for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
+        let [cached, read] = [false, true].map(|restarts| {
             let mut bench = bench("");
-            let half = prepare(&mut bench, "a", more);
-            if forgets {
+            let half = prepare(&mut bench, "a", extra);
+            if restarts {
                 restart(&mut bench, Vec::new(), 0);
             }
             assert_eq!(end(&mut bench, &half, COMMIT), 0);
             messages(&bench, "t").remove(0)
         });
-        assert_eq!(format!("{kept:?}"), format!("{read:?}"));
+        assert_eq!(format!("{cached:?}"), format!("{read:?}"));
         let names = [key::PRODUCER_GROUP, key::TRANSACTION_ID, key::REAL_TOPIC, key::TRANSACTION_CHECK_TIMES];
         assert_eq!(
-            names.map(|name| properties::get_stored(&kept.properties, name)),
+            names.map(|name| properties::get_stored(&cached.properties, name)),
             [Some("p"), Some("a"), None, None]
         );
     }

@@ -22,8 +22,8 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
 }
 
 /// Bytes of a header without fields and remark, and of the quotes, colon and comma of a field.
-const FRAME_BYTES: usize = 192;
-const FIELD_BYTES: usize = 6;
+const HEADER_OVERHEAD_BYTES: usize = 192;
+const FIELD_OVERHEAD_BYTES: usize = 6;
 
 /// Keys in alphabetical order, as fastjson writes them; `extFields` and `remark` are left out when there is nothing in them.
 ///
@@ -31,11 +31,11 @@ const FIELD_BYTES: usize = 6;
 /// of known length, without asking for room at every piece.
 pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     let (text, remark) = (command.ext.text(), command.remark.as_deref().unwrap_or_default());
-    if has_special(text.as_bytes()) || has_special(remark.as_bytes()) {
+    if any_needs_escape(text.as_bytes()) || any_needs_escape(remark.as_bytes()) {
         return write(command, out, write_escaped);
     }
     let start = out.len();
-    out.resize(start + text.len() + remark.len() + command.ext.len() * FIELD_BYTES + FRAME_BYTES, 0);
+    out.resize(start + text.len() + remark.len() + command.ext.len() * FIELD_OVERHEAD_BYTES + HEADER_OVERHEAD_BYTES, 0);
     let mut rest = &mut out[start..];
     write(command, &mut rest, |rest, text| rest.put_slice(text.as_bytes()));
     let unused = rest.len();
@@ -46,13 +46,13 @@ fn write<O: BufMut>(command: &Command, out: &mut O, write_text: impl Fn(&mut O, 
     write_number(out, b"{\"code\":", command.code);
     if !command.ext.is_empty() {
         out.put_slice(b",\"extFields\":");
-        let mut before: &[u8] = b"{\"";
+        let mut prefix: &[u8] = b"{\"";
         for (name, value) in command.ext.iter() {
-            out.put_slice(before);
+            out.put_slice(prefix);
             write_text(out, name);
             out.put_slice(b"\":\"");
             write_text(out, value);
-            before = b"\",\"";
+            prefix = b"\",\"";
         }
         out.put_slice(b"\"}");
     }
@@ -69,19 +69,19 @@ fn write<O: BufMut>(command: &Command, out: &mut O, write_text: impl Fn(&mut O, 
     out.put_slice(b"}");
 }
 
-fn write_number(out: &mut impl BufMut, before: &[u8], number: i32) {
-    out.put_slice(before);
+fn write_number(out: &mut impl BufMut, prefix: &[u8], number: i32) {
+    out.put_slice(prefix);
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Whether a character of a JSON text must be escaped.
-fn is_special(byte: u8) -> bool {
+fn needs_escape(byte: u8) -> bool {
     (byte == b'"') | (byte == b'\\') | (byte < 0x20)
 }
 
 /// Looks at all bytes instead of stopping at the first: so the compiler compares many at once.
-fn has_special(text: &[u8]) -> bool {
-    text.iter().fold(false, |found, byte| found | is_special(*byte))
+fn any_needs_escape(text: &[u8]) -> bool {
+    text.iter().fold(false, |found, byte| found | needs_escape(*byte))
 }
 
 /// The inside of a JSON string; runs without a character to escape are copied whole.
@@ -89,7 +89,7 @@ fn write_escaped(out: &mut BytesMut, text: &str) {
     let bytes = text.as_bytes();
     let mut copied = 0;
     for (position, byte) in bytes.iter().enumerate() {
-        if !is_special(*byte) {
+        if !needs_escape(*byte) {
             continue;
         }
         out.put_slice(&bytes[copied..position]);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stock_clients_send_is_plain() {
+    fn stock_client_headers_take_the_fast_path() {
         assert!(check(br#"{"code":310,"extFields":{"a":"group","i":"KEYS\u0001k\u0002TAGS\u0001\u00e4\u0002"},"flag":0,"language":"JAVA","opaque":12,"serializeTypeCurrentRPC":"JSON","version":513}"#));
         assert!(check(
             br#"{"code":0,"extFields":{},"flag":1,"language":"GO","opaque":-1,"remark":"a \"b\" \n","version":0}"#
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_plain_is_left_to_the_other_reader() {
+    fn unusual_headers_fall_back_to_the_tolerant_parser() {
         for header in [
             r#"{"code":01}"#,
             r#"{"code":1.5}"#,
@@ -178,7 +178,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn what_we_write_is_plain(
+        fn encoded_headers_take_the_fast_path(
             numbers in any::<(i32, i32, i32, i32)>(),
             remark in proptest::option::of(".{0,12}"),
             fields in proptest::collection::vec(("[a-z]{0,6}", ".{0,20}"), 0..6),
@@ -195,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn both_readers_agree(header in r#"(\{|\}|"code":|"remark":|"extFields":\{|"a":|"b":|,|"x"|"\\u00e9"|"\\t"|-|0|17| ){0,12}"#) {
+        fn both_parsers_agree(header in r#"(\{|\}|"code":|"remark":|"extFields":\{|"a":|"b":|,|"x"|"\\u00e9"|"\\t"|-|0|17| ){0,12}"#) {
             check(header.as_bytes());
             let whole = format!("{{{header}}}");
             check(whole.as_bytes());

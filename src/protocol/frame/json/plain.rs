@@ -11,60 +11,60 @@ use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::scan;
 
 /// Fields of a send with some room.
-const FIELDS_GUESS: usize = 16;
+const EXPECTED_FIELDS: usize = 16;
 
 pub(super) fn decode(header: &[u8]) -> Option<Command> {
-    let mut rest = Cursor { text: std::str::from_utf8(header).ok()?, at: 0 };
+    let mut cursor = Cursor { text: std::str::from_utf8(header).ok()?, position: 0 };
     let mut command = Command::default();
-    rest.expect(b'{')?;
-    if rest.take_if(b'}') {
-        return rest.is_at_end().then_some(command);
+    cursor.expect(b'{')?;
+    if cursor.take_if(b'}') {
+        return cursor.is_at_end().then_some(command);
     }
     loop {
-        if rest.take_key(b"\"code\":") {
-            command.code = rest.number()?;
-        } else if rest.take_key(b"\"flag\":") {
-            command.flag = rest.number()?;
-        } else if rest.take_key(b"\"language\":") {
-            command.language = language::number(&rest.text[rest.plain_text()?]);
-        } else if rest.take_key(b"\"opaque\":") {
-            command.opaque = rest.number()?;
-        } else if rest.take_key(b"\"serializeTypeCurrentRPC\":") {
-            rest.plain_text()?;
-        } else if rest.take_key(b"\"version\":") {
-            command.version = rest.number()?;
-        } else if rest.take_key(b"\"remark\":") {
+        if cursor.take_key(b"\"code\":") {
+            command.code = cursor.number()?;
+        } else if cursor.take_key(b"\"flag\":") {
+            command.flag = cursor.number()?;
+        } else if cursor.take_key(b"\"language\":") {
+            command.language = language::number(&cursor.text[cursor.simple_string()?]);
+        } else if cursor.take_key(b"\"opaque\":") {
+            command.opaque = cursor.number()?;
+        } else if cursor.take_key(b"\"serializeTypeCurrentRPC\":") {
+            cursor.simple_string()?;
+        } else if cursor.take_key(b"\"version\":") {
+            command.version = cursor.number()?;
+        } else if cursor.take_key(b"\"remark\":") {
             let mut remark = String::new();
-            rest.expect(b'"')?;
-            rest.unescape(&mut remark)?;
+            cursor.expect(b'"')?;
+            cursor.unescape(&mut remark)?;
             command.remark = Some(remark);
-        } else if command.ext.is_empty() && rest.take_key(b"\"extFields\":") {
-            command.ext = rest.fields()?;
+        } else if command.ext.is_empty() && cursor.take_key(b"\"extFields\":") {
+            command.ext = cursor.fields()?;
         } else {
             return None;
         }
-        if !rest.take_if(b',') {
+        if !cursor.take_if(b',') {
             break;
         }
     }
-    rest.expect(b'}')?;
-    rest.is_at_end().then_some(command)
+    cursor.expect(b'}')?;
+    cursor.is_at_end().then_some(command)
 }
 
 struct Cursor<'h> {
     text: &'h str,
     /// What is read next.
-    at: usize,
+    position: usize,
 }
 
 impl<'h> Cursor<'h> {
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.position).copied()
     }
 
     fn take_if(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
-        self.at += usize::from(found);
+        self.position += usize::from(found);
         found
     }
 
@@ -73,26 +73,26 @@ impl<'h> Cursor<'h> {
     }
 
     fn is_at_end(&self) -> bool {
-        self.at == self.text.len()
+        self.position == self.text.len()
     }
 
     /// A known key is compared as a whole, with its two quotes and the colon.
     #[inline]
     fn take_key<const N: usize>(&mut self, key: &[u8; N]) -> bool {
-        let found = self.text.as_bytes()[self.at..].first_chunk() == Some(key);
-        self.at += if found { N } else { 0 };
+        let found = self.text.as_bytes()[self.position..].first_chunk() == Some(key);
+        self.position += if found { N } else { 0 };
         found
     }
 
     fn number(&mut self) -> Option<i32> {
         let is_negative = self.take_if(b'-');
-        let start = self.at;
+        let start = self.position;
         let mut number = 0_i64;
         while let Some(digit @ b'0'..=b'9') = self.peek() {
             number = number.checked_mul(10)? + i64::from(digit - b'0');
-            self.at += 1;
+            self.position += 1;
         }
-        let digits = self.at - start;
+        let digits = self.position - start;
         // JSON knows no leading zeros, and -0 is not a whole number to it.
         if digits == 0 || self.text.as_bytes()[start] == b'0' && (digits > 1 || is_negative) {
             return None;
@@ -102,46 +102,46 @@ impl<'h> Cursor<'h> {
 
     /// Where a text without an escape stands. Most names and many values of a send have one letter, which is seen at a glance.
     #[inline(always)]
-    fn plain_text(&mut self) -> Option<Range<usize>> {
-        if let Some([b'"', b'0'..=b'9' | b'a'..=b'z', b'"']) = self.text.as_bytes()[self.at..].first_chunk() {
-            self.at += 3;
-            return Some(self.at - 2..self.at - 1);
+    fn simple_string(&mut self) -> Option<Range<usize>> {
+        if let Some([b'"', b'0'..=b'9' | b'a'..=b'z', b'"']) = self.text.as_bytes()[self.position..].first_chunk() {
+            self.position += 3;
+            return Some(self.position - 2..self.position - 1);
         }
-        self.longer_text()
+        self.simple_string_slow()
     }
 
-    fn longer_text(&mut self) -> Option<Range<usize>> {
+    fn simple_string_slow(&mut self) -> Option<Range<usize>> {
         self.expect(b'"')?;
-        let text = self.run()?;
+        let text = self.literal_run()?;
         self.expect(b'"')?;
         Some(text)
     }
 
     /// Bytes up to a quote, an escape or what may not be in a text.
     #[inline(always)]
-    fn run(&mut self) -> Option<Range<usize>> {
-        let start = self.at;
-        self.at = scan::position(self.text.as_bytes(), start, special)?;
-        Some(start..self.at)
+    fn literal_run(&mut self) -> Option<Range<usize>> {
+        let start = self.position;
+        self.position = scan::position(self.text.as_bytes(), start, special_byte_mask)?;
+        Some(start..self.position)
     }
 
     /// The rest of a text, without its escapes.
     fn unescape(&mut self, out: &mut String) -> Option<()> {
         loop {
-            let run = self.run()?;
+            let run = self.literal_run()?;
             out.push_str(&self.text[run]);
             if self.take_if(b'"') {
                 return Some(());
             }
             self.expect(b'\\')?;
-            out.push(self.escaped()?);
+            out.push(self.escaped_char()?);
         }
     }
 
     /// The character that stands behind a backslash.
-    fn escaped(&mut self) -> Option<char> {
+    fn escaped_char(&mut self) -> Option<char> {
         let hex = |digit: u8| char::from(digit).to_digit(16);
-        let (character, length) = match self.text.as_bytes().get(self.at..)? {
+        let (character, length) = match self.text.as_bytes().get(self.position..)? {
             // So the separators of properties are written.
             [b'u', b'0', b'0', b'0', digit @ b'0'..=b'9', ..] => (char::from(digit - b'0'), 5),
             // Half of a surrogate pair is no character; the other reader puts the halves together.
@@ -151,10 +151,10 @@ impl<'h> Cursor<'h> {
             [b'r', ..] => ('\r', 1),
             [b'b', ..] => ('\u{8}', 1),
             [b'f', ..] => ('\u{c}', 1),
-            [same @ (b'"' | b'\\' | b'/'), ..] => (char::from(*same), 1),
+            [literal @ (b'"' | b'\\' | b'/'), ..] => (char::from(*literal), 1),
             _ => return None,
         };
-        self.at += length;
+        self.position += length;
         Some(character)
     }
 
@@ -163,12 +163,12 @@ impl<'h> Cursor<'h> {
         if self.take_if(b'}') {
             return Some(ExtFields::default());
         }
-        let mut ext = ExtFields::within(self.text, FIELDS_GUESS);
+        let mut ext = ExtFields::with_header_text(self.text, EXPECTED_FIELDS);
         loop {
-            let name = self.plain_text()?;
+            let name = self.simple_string()?;
             self.expect(b':')?;
             let value = self.value(&mut ext)?;
-            ext.found(name, value);
+            ext.set_span(name, value);
             if ext.len() > MAX_EXT_FIELDS {
                 return None;
             }
@@ -181,20 +181,20 @@ impl<'h> Cursor<'h> {
 
     /// Where the value stands in the text of the fields: as in the header, or behind it when it holds escapes.
     fn value(&mut self, ext: &mut ExtFields) -> Option<Range<usize>> {
-        let start = self.at;
-        if let Some(place) = self.plain_text() {
-            return Some(place);
+        let start = self.position;
+        if let Some(range) = self.simple_string() {
+            return Some(range);
         }
-        self.at = start;
+        self.position = start;
         self.expect(b'"')?;
         let from = ext.text().len();
-        self.unescape(ext.behind())?;
+        self.unescape(ext.text_mut())?;
         Some(from..ext.text().len())
     }
 }
 
 /// Marks what ends a run of characters that mean themselves: a quote, a backslash or a control character.
 #[inline]
-fn special(word: u64) -> u64 {
-    scan::below(word, 0x20) | scan::equal(word, b'"') | scan::equal(word, b'\\')
+fn special_byte_mask(word: u64) -> u64 {
+    scan::mask_below(word, 0x20) | scan::mask_equal(word, b'"') | scan::mask_equal(word, b'\\')
 }

@@ -158,7 +158,7 @@ impl Visitor<'_> for NameSeed<'_> {
         f.write_str("a field name")
     }
     fn visit_str<E: Error>(self, name: &str) -> Result<(), E> {
-        self.0.begin(name);
+        self.0.begin_field(name);
         Ok(())
     }
 }
@@ -178,38 +178,38 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
         f.write_str("a field value")
     }
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
-        self.0.finish(value);
+        self.0.finish_field(value);
         Ok(())
     }
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
-        self.0.finish(value);
+        self.0.finish_field(value);
         Ok(())
     }
     fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
-        self.0.finish(value);
+        self.0.finish_field(value);
         Ok(())
     }
     fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
-        self.0.finish(value);
+        self.0.finish_field(value);
         Ok(())
     }
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        self.0.finish(value);
+        self.0.finish_field(value);
         Ok(())
     }
     /// Null is an absent field.
     fn visit_unit<E: Error>(self) -> Result<(), E> {
-        self.0.abandon();
+        self.0.abandon_field();
         Ok(())
     }
     /// No header field of RocketMQ is an object or a list; it is skipped like an unknown key.
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        self.0.abandon();
+        self.0.abandon_field();
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         Ok(())
     }
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
-        self.0.abandon();
+        self.0.abandon_field();
         while seq.next_element::<IgnoredAny>()?.is_some() {}
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::env::{Env, OpenMode, Program, TemporaryFolder, claim_port};
+use crate::env::{Env, OpenMode, ChildProcess, TemporaryDir, claim_port};
 use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command as Request;
@@ -17,31 +17,31 @@ use crate::remoting::{Client, Limits, Transport};
 use crate::tools::bench::{Error, deployment};
 
 /// Java's container takes half a minute for eight brokers on two cores, and more when they recover.
-const READY_MAX: Duration = Duration::from_secs(240);
+const READY_TIMEOUT: Duration = Duration::from_secs(240);
 /// Java's container takes more than a minute to stop eight brokers; who needs longer is killed.
-const STOPPED_MAX: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(10);
-const CALL: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Log files grow file by file; smaller ones leave more space on the disk. The same for all.
-const FILES: &str = "mappedFileSizeCommitLog=268435456\n";
+const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
 
 /// How brokers are deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Kind {
+pub(super) enum DeploymentKind {
     OneProcess,
     ProcessEach,
     JavaContainer,
 }
 
-impl Kind {
-    pub(super) const ALL: [Kind; 3] = [Kind::OneProcess, Kind::ProcessEach, Kind::JavaContainer];
+impl DeploymentKind {
+    pub(super) const ALL: [DeploymentKind; 3] = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach, DeploymentKind::JavaContainer];
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Kind::OneProcess => "one process",
-            Kind::ProcessEach => "a process each",
-            Kind::JavaContainer => "Java's container",
+            DeploymentKind::OneProcess => "one process",
+            DeploymentKind::ProcessEach => "a process each",
+            DeploymentKind::JavaContainer => "Java's container",
         }
     }
 }
@@ -63,7 +63,7 @@ impl Ports {
 
 /// What is started.
 pub(super) struct Plan<'a> {
-    pub(super) kind: Kind,
+    pub(super) kind: DeploymentKind,
     pub(super) brokers: usize,
     /// This program.
     pub(super) program: &'a Path,
@@ -77,16 +77,16 @@ pub(super) struct Brokers {
     pub(super) namesrv: String,
     /// Of one broker each, `broker-0` first.
     pub(super) addresses: Vec<String>,
-    namesrv_program: Program,
+    namesrv_program: ChildProcess,
     servers: Vec<Server>,
     /// From the start of the first process to the last broker's registration.
-    pub(super) ready: Duration,
-    _folder: TemporaryFolder,
+    pub(super) startup_time: Duration,
+    _dir: TemporaryDir,
 }
 
 /// One process with its brokers, which may be started again.
 struct Server {
-    program: Program,
+    program: ChildProcess,
     command: Command,
     log: PathBuf,
     brokers: usize,
@@ -95,27 +95,27 @@ struct Server {
 impl Brokers {
     /// Returns when the NameServer knows all of them.
     pub(super) async fn start(env: &Env, plan: &Plan<'_>) -> Result<Brokers, Error> {
-        let folder = TemporaryFolder::new("mqcontainer-bench").map_err(Error::Start)?;
-        let path = folder.path().to_owned();
+        let dir = TemporaryDir::new("mqcontainer-bench").map_err(Error::Start)?;
+        let path = dir.path().to_owned();
         let mut taken = 0;
         let mut port = || {
             taken += 1;
             plan.ports.get(taken - 1)
         };
-        let own = port()?;
-        let namesrv = format!("127.0.0.1:{own}");
-        let file = write(env, &path, "namesrv.toml", &deployment::namesrv(port()?, own, &path))?;
-        let namesrv_program = Program::start(&mut ours(plan.program, &file), &path.join("namesrv.log"));
+        let namesrv_port = port()?;
+        let namesrv = format!("127.0.0.1:{namesrv_port}");
+        let file = write_file(env, &path, "namesrv.toml", &deployment::namesrv(port()?, namesrv_port, &path))?;
+        let namesrv_program = ChildProcess::start(&mut mqcontainer_command(plan.program, &file), &path.join("namesrv.log"));
         let namesrv_program = namesrv_program.map_err(Error::Start)?;
         let (mut confs, mut addresses) = (Vec::new(), Vec::new());
         for id in 0..plan.brokers {
             let (name, port) = (format!("broker-{id}"), port()?);
             let store = path.join(&name);
-            let broker = deployment::Broker { name: &name, id: 0, port, namesrv: &namesrv, store: &store, more: FILES };
-            confs.push(write(env, &path, &format!("{name}.conf"), &broker.conf())?);
+            let broker = deployment::Broker { name: &name, id: 0, port, namesrv: &namesrv, store: &store, extra_lines: FILE_SIZE_CONF };
+            confs.push(write_file(env, &path, &format!("{name}.conf"), &broker.conf())?);
             addresses.push(format!("127.0.0.1:{port}"));
         }
-        let each = if plan.kind == Kind::ProcessEach { 1 } else { plan.brokers };
+        let brokers_per_process = if plan.kind == DeploymentKind::ProcessEach { 1 } else { plan.brokers };
         // The NameServer is there before the time begins.
         let mut brokers = Brokers {
             env: env.clone(),
@@ -123,32 +123,32 @@ impl Brokers {
             addresses,
             namesrv_program,
             servers: Vec::new(),
-            ready: Duration::ZERO,
-            _folder: folder,
+            startup_time: Duration::ZERO,
+            _dir: dir,
         };
-        brokers.wait_for(0).await?;
-        let began = env.clock.monotonic();
-        for (number, confs) in confs.chunks(each).enumerate() {
+        brokers.wait_for_registration(0).await?;
+        let started_at = env.clock.monotonic();
+        for (number, confs) in confs.chunks(brokers_per_process).enumerate() {
             let mut command = brokers.command(plan, &path, &format!("server-{number}"), port()?, confs)?;
             let log = path.join(format!("server-{number}.log"));
-            let program = Program::start(&mut command, &log).map_err(Error::Start)?;
+            let program = ChildProcess::start(&mut command, &log).map_err(Error::Start)?;
             brokers.servers.push(Server { program, command, log, brokers: confs.len() });
         }
-        brokers.wait_for(plan.brokers).await?;
-        brokers.ready = env.clock.monotonic().saturating_sub(began);
+        brokers.wait_for_registration(plan.brokers).await?;
+        brokers.startup_time = env.clock.monotonic().saturating_sub(started_at);
         Ok(brokers)
     }
 
-    fn command(&self, plan: &Plan, folder: &Path, name: &str, port: u16, confs: &[PathBuf]) -> Result<Command, Error> {
-        let Some(class_path) = plan.class_path.filter(|_| plan.kind == Kind::JavaContainer) else {
+    fn command(&self, plan: &Plan, dir: &Path, name: &str, port: u16, confs: &[PathBuf]) -> Result<Command, Error> {
+        let Some(class_path) = plan.class_path.filter(|_| plan.kind == DeploymentKind::JavaContainer) else {
             let text = deployment::container(port, &self.namesrv, confs, None);
-            return Ok(ours(plan.program, &write(&self.env, folder, &format!("{name}.toml"), &text)?));
+            return Ok(mqcontainer_command(plan.program, &write_file(&self.env, dir, &format!("{name}.toml"), &text)?));
         };
         let text = deployment::java_container(port, &self.namesrv, confs);
-        let file = write(&self.env, folder, &format!("{name}.conf"), &text)?;
-        let home = folder.join(format!("{name}-home"));
+        let file = write_file(&self.env, dir, &format!("{name}.conf"), &text)?;
+        let home = dir.join(format!("{name}-home"));
         self.env.disk.create_dir(&home).map_err(Error::Start)?;
-        Ok(deployment::java(class_path, deployment::JAVA_CONTAINER, &file, &home))
+        Ok(deployment::java(class_path, deployment::JAVA_CONTAINER_CLASS, &file, &home))
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
@@ -159,68 +159,68 @@ impl Brokers {
     pub(super) fn crash(&mut self) -> Result<usize, Error> {
         let Some(server) = self.servers.first_mut() else { return Ok(0) };
         server.program.kill();
-        server.program = Program::start(&mut server.command, &server.log).map_err(Error::Start)?;
+        server.program = ChildProcess::start(&mut server.command, &server.log).map_err(Error::Start)?;
         Ok(server.brokers)
     }
 
     /// Ends the processes as an operator does.
     pub(super) async fn stop(mut self) {
-        self.servers.iter().for_each(|server| server.program.ask_to_stop());
-        let began = self.env.clock.monotonic();
-        while !self.servers.iter_mut().all(|server| server.program.has_ended())
-            && self.env.clock.monotonic().saturating_sub(began) < STOPPED_MAX
+        self.servers.iter().for_each(|server| server.program.terminate());
+        let started_at = self.env.clock.monotonic();
+        while !self.servers.iter_mut().all(|server| server.program.has_exited())
+            && self.env.clock.monotonic().saturating_sub(started_at) < STOP_TIMEOUT
         {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Until the NameServer knows so many.
-    async fn wait_for(&mut self, brokers: usize) -> Result<(), Error> {
-        let began = self.env.clock.monotonic();
-        while self.registered().await.is_none_or(|known| known < brokers) {
+    async fn wait_for_registration(&mut self, brokers: usize) -> Result<(), Error> {
+        let started_at = self.env.clock.monotonic();
+        while self.registered_count().await.is_none_or(|known| known < brokers) {
             let servers = self.servers.iter_mut().map(|server| &mut server.program);
             if let Some(program) =
-                servers.chain([&mut self.namesrv_program]).find_map(|program| program.has_ended().then_some(program))
+                servers.chain([&mut self.namesrv_program]).find_map(|program| program.has_exited().then_some(program))
             {
-                let said = program.said();
-                let last = said.lines().rev().take(3).collect::<Vec<_>>().join("; ");
+                let output = program.output();
+                let last = output.lines().rev().take(3).collect::<Vec<_>>().join("; ");
                 return Err(Error::Start(std::io::Error::other(format!("a server has ended: {last}"))));
             }
-            if self.env.clock.monotonic().saturating_sub(began) >= READY_MAX {
-                let text = format!("not all of {brokers} brokers are registered after {READY_MAX:?}");
+            if self.env.clock.monotonic().saturating_sub(started_at) >= READY_TIMEOUT {
+                let text = format!("not all of {brokers} brokers are registered after {READY_TIMEOUT:?}");
                 return Err(Error::Start(std::io::Error::other(text)));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Brokers that the NameServer knows; `None` while it does not answer.
-    async fn registered(&self) -> Option<usize> {
+    async fn registered_count(&self) -> Option<usize> {
         let command = Request { code: request::GET_BROKER_CLUSTER_INFO, ..Request::default() };
-        let answer = once(&self.env, &self.namesrv, command).await?;
-        let known: ClusterInfo = json::from_java(&answer.body.to_bytes()).ok()?;
+        let response = call_once(&self.env, &self.namesrv, command).await?;
+        let known: ClusterInfo = json::from_java(&response.body.to_bytes()).ok()?;
         Some(known.broker_addr_table.len())
     }
 }
 
 /// One request over a connection of its own: a client that failed to connect would wait before it tries again.
-pub(super) async fn once(env: &Env, address: &str, command: Request) -> Option<Request> {
+pub(super) async fn call_once(env: &Env, address: &str, command: Request) -> Option<Request> {
     let tasks = env.tasks.child();
     let client = Client::new(&"bench".into(), &Transport::new(Limits::default()), Arc::clone(&env.clock), &tasks, None);
-    let answer = client.call(address, command, CALL).await.ok();
+    let response = client.call(address, command, CALL_TIMEOUT).await.ok();
     tasks.cancel();
-    answer
+    response
 }
 
-fn ours(program: &Path, file: &Path) -> Command {
+fn mqcontainer_command(program: &Path, file: &Path) -> Command {
     let mut command = Command::new(program);
     command.args(["run", "-c"]).arg(file).env("RUST_LOG", "warn");
     command
 }
 
-fn write(env: &Env, folder: &Path, name: &str, text: &str) -> Result<PathBuf, Error> {
-    let path = folder.join(name);
+fn write_file(env: &Env, dir: &Path, name: &str, text: &str) -> Result<PathBuf, Error> {
+    let path = dir.join(name);
     let written =
         env.disk.open(&path, OpenMode::Create { len: 0 }).and_then(|file| file.write_all_at(0, text.as_bytes()));
     written.map_err(|source| Error::Write { path: path.display().to_string(), source })?;
@@ -228,13 +228,13 @@ fn write(env: &Env, folder: &Path, name: &str, text: &str) -> Result<PathBuf, Er
 }
 
 /// Of an installation as it is published: all jars are in `lib`.
-pub(super) fn java_class_path(env: &Env, folder: &Path) -> Result<String, Error> {
-    let lib = std::path::absolute(folder).map_err(Error::Start)?.join("lib");
+pub(super) fn java_class_path(env: &Env, dir: &Path) -> Result<String, Error> {
+    let lib = std::path::absolute(dir).map_err(Error::Start)?.join("lib");
     let jars = env.disk.list(&lib).map_err(Error::Start)?;
     let has_container = jars.iter().any(|jar| jar.name.starts_with("rocketmq-container-5"));
     if !has_container {
         let text = "has no lib/rocketmq-container-5*.jar: it is to be the folder of an installation of RocketMQ 5";
-        return Err(Error::Arguments(format!("--java {}: {text}", folder.display())));
+        return Err(Error::Arguments(format!("--java {}: {text}", dir.display())));
     }
     Ok(format!("{}/*", lib.display()))
 }

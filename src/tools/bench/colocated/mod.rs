@@ -27,17 +27,17 @@ use std::time::Duration;
 use clap::Args;
 
 use super::Error;
-use super::arguments::seconds;
+use super::arguments::parse_duration;
 use super::machine::{self, Machine};
 use super::run::{date, print};
 use crate::env::{Env, raise_file_limit};
-use brokers::{Kind, Ports, java_class_path};
+use brokers::{DeploymentKind, Ports, java_class_path};
 use outcome::{Report, Sample};
 use trial::Trial;
 
 /// A run that breaks off in the middle of a full disk says little; most is written by saturated brokers.
 const DISK_FREE_MIN: u64 = 4 << 30;
-const NAMES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.svg"];
+const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.svg"];
 
 /// Measure the same brokers in one process and in a process each
 ///
@@ -53,7 +53,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Measured time of each load
-    #[arg(long, default_value = "1500ms", value_parser = seconds)]
+    #[arg(long, default_value = "1500ms", value_parser = parse_duration)]
     duration: Duration,
     /// Brokers under growing loads, which share them evenly
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]
@@ -83,11 +83,11 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     }
     arguments.rates.sort();
     arguments.hosts.sort();
-    if let Some(folder) = &arguments.output {
-        check_output(env, folder)?;
+    if let Some(dir) = &arguments.output {
+        check_output(env, dir)?;
     }
     check_space(env, arguments.quick)?;
-    let class_path = arguments.java.as_deref().map(|folder| java_class_path(env, folder)).transpose()?;
+    let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
     let class_path = class_path.as_deref();
@@ -102,17 +102,17 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
         is_debug_build: cfg!(debug_assertions),
-        command: command(std::env::args()),
+        command: sanitized_command(std::env::args()),
         brokers: arguments.brokers,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
         failures,
         samples,
     };
-    let page = page::text(&report);
-    print(&page);
-    if let Some(folder) = &arguments.output {
-        write(env, folder, &report, &page)?;
+    let markdown = page::render(&report);
+    print(&markdown);
+    if let Some(dir) = &arguments.output {
+        write(env, dir, &report, &markdown)?;
     }
     if report.samples.is_empty() {
         return Err(Error::NothingDone { reasons: report.failures.join("; ") });
@@ -123,13 +123,13 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
 /// Ours in turns, so that whatever else the machine does meets both. Java's brokers are warm only once, so its rounds follow each other.
 async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
     for round in 0..trial.arguments.rounds {
-        let mut kinds = [Kind::OneProcess, Kind::ProcessEach];
+        let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach];
         if round % 2 == 1 {
             kinds.reverse();
         }
         for kind in kinds {
             eprintln!("round {} of {}: {}", round + 1, trial.arguments.rounds, kind.name());
-            if let Err(error) = trial.round(kind, round, samples).await {
+            if let Err(error) = trial.native_round(kind, round, samples).await {
                 failures.push(format!("round {}, {}: {error}", round + 1, kind.name()));
             }
         }
@@ -137,42 +137,42 @@ async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Ve
     if trial.class_path.is_some() {
         eprintln!(
             "{}: load until its code is compiled, then {} rounds",
-            Kind::JavaContainer.name(),
+            DeploymentKind::JavaContainer.name(),
             trial.arguments.rounds
         );
-        if let Err(error) = trial.java(samples).await {
-            failures.push(format!("{}: {error}", Kind::JavaContainer.name()));
+        if let Err(error) = trial.java_rounds(samples).await {
+            failures.push(format!("{}: {error}", DeploymentKind::JavaContainer.name()));
         }
     }
 }
 
 /// Before anything is measured: nobody is to wait for a result that cannot be kept.
-fn check_output(env: &Env, folder: &Path) -> Result<(), Error> {
-    match NAMES.iter().map(|name| folder.join(name)).find(|path| env.disk.exists(path)) {
+fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
+    match OUTPUT_FILES.iter().map(|name| dir.join(name)).find(|path| env.disk.exists(path)) {
         Some(path) => {
             Err(Error::Arguments(format!("{} is there: name another folder, or remove it first", path.display())))
         }
         None => {
-            env.disk.create_dir(folder).map_err(|source| Error::Write { path: folder.display().to_string(), source })
+            env.disk.create_dir(dir).map_err(|source| Error::Write { path: dir.display().to_string(), source })
         }
     }
 }
 
 fn check_space(env: &Env, quick: bool) -> Result<(), Error> {
-    let folder = std::env::temp_dir();
-    let free = env.disk.space(&folder).map_err(Error::Start)?.available;
-    let wanted = if quick { DISK_FREE_MIN / 8 } else { DISK_FREE_MIN };
-    if free < wanted {
-        let (folder, gib) = (folder.display(), wanted >> 20);
-        return Err(Error::Arguments(format!("{folder} has less than {gib} MiB free: TMPDIR names another folder")));
+    let dir = std::env::temp_dir();
+    let free = env.disk.space(&dir).map_err(Error::Start)?.available;
+    let required = if quick { DISK_FREE_MIN / 8 } else { DISK_FREE_MIN };
+    if free < required {
+        let (dir, mib) = (dir.display(), required >> 20);
+        return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: TMPDIR names another folder")));
     }
     Ok(())
 }
 
-fn write(env: &Env, folder: &Path, report: &Report, page: &str) -> Result<(), Error> {
+fn write(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), Error> {
     let json = serde_json::to_string_pretty(report).unwrap_or_default() + "\n";
-    for (name, content) in NAMES.iter().zip([page, &json, &picture::svg(report)]) {
-        let path = folder.join(name);
+    for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &picture::svg(report)]) {
+        let path = dir.join(name);
         let failed = |source| Error::Write { path: path.display().to_string(), source };
         env.disk.replace(&path, content.as_bytes(), None).map_err(failed)?;
         eprintln!("wrote {}", path.display());
@@ -181,7 +181,7 @@ fn write(env: &Env, folder: &Path, report: &Report, page: &str) -> Result<(), Er
 }
 
 /// How it was called, without the folders of arguments: they are somebody's own.
-fn command(arguments: impl Iterator<Item = String>) -> String {
+fn sanitized_command(arguments: impl Iterator<Item = String>) -> String {
     let name = |argument: String| argument.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
     arguments.map(name).collect::<Vec<_>>().join(" ")
 }
@@ -191,8 +191,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_nobodys_business() {
+    fn the_recorded_command_omits_directories() {
         let typed = ["/home/me/bin/mqcontainer", "bench", "colocated", "--java", "/opt/me/rocketmq/"];
-        assert_eq!(command(typed.map(str::to_owned).into_iter()), "mqcontainer bench colocated --java rocketmq");
+        assert_eq!(sanitized_command(typed.map(str::to_owned).into_iter()), "mqcontainer bench colocated --java rocketmq");
     }
 }

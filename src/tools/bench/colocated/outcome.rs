@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::brokers::Kind;
+use super::brokers::DeploymentKind;
 use crate::tools::bench::figures::median;
 use crate::tools::bench::machine::Machine;
 
@@ -15,7 +15,7 @@ pub(super) const HOSTED_RATE: u32 = 100;
 /// Brokers are hosted as long as their clients see no worse p99 than this.
 pub(super) const HOSTED_P99_MS: f64 = 20.0;
 /// And get so much of their load through.
-const HOSTED_SHARE: f64 = 0.98;
+const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
 
 /// What was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -38,7 +38,7 @@ pub(super) enum Step {
 /// What was counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Figure {
+pub(super) enum BenchMetric {
     /// User and system time of the servers.
     CpuUsPerMessage,
     Cores,
@@ -55,10 +55,10 @@ pub(super) enum Figure {
 /// One step of one deployment in one round.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
-    pub(super) kind: Kind,
+    pub(super) kind: DeploymentKind,
     pub(super) round: u32,
     pub(super) step: Step,
-    pub(super) figures: BTreeMap<Figure, f64>,
+    pub(super) figures: BTreeMap<BenchMetric, f64>,
 }
 
 /// All of it.
@@ -80,15 +80,15 @@ pub(super) struct Report {
 /// A figure over all rounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Spread {
-    pub(super) middle: f64,
-    pub(super) least: f64,
-    pub(super) greatest: f64,
+    pub(super) median: f64,
+    pub(super) min: f64,
+    pub(super) max: f64,
     pub(super) rounds: usize,
 }
 
 /// One figure beside another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Comparison {
     Less,
     More,
     NoDifference,
@@ -97,33 +97,33 @@ pub(super) enum Verdict {
 }
 
 impl Spread {
-    pub(super) fn of(values: &[f64]) -> Option<Spread> {
+    pub(super) fn from_values(values: &[f64]) -> Option<Spread> {
         Some(Spread {
-            middle: median(values.to_vec())?,
-            least: values.iter().copied().fold(f64::INFINITY, f64::min),
-            greatest: values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+            median: median(values.to_vec())?,
+            min: values.iter().copied().fold(f64::INFINITY, f64::min),
+            max: values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
             rounds: values.len(),
         })
     }
 
     /// They differ when all rounds of one are on the same side of all rounds of the other.
-    pub(super) fn beside(&self, other: &Spread) -> Verdict {
+    pub(super) fn compare(&self, other: &Spread) -> Comparison {
         if self.rounds.min(other.rounds) < ROUNDS_MIN {
-            Verdict::Unknown
-        } else if self.greatest < other.least {
-            Verdict::Less
-        } else if self.least > other.greatest {
-            Verdict::More
+            Comparison::Unknown
+        } else if self.max < other.min {
+            Comparison::Less
+        } else if self.min > other.max {
+            Comparison::More
         } else {
-            Verdict::NoDifference
+            Comparison::NoDifference
         }
     }
 }
 
 impl Report {
     /// Those that were measured.
-    pub(super) fn kinds(&self) -> Vec<Kind> {
-        Kind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
+    pub(super) fn kinds(&self) -> Vec<DeploymentKind> {
+        DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
     }
 
     /// In the order of the page, without repetitions.
@@ -135,29 +135,29 @@ impl Report {
         steps
     }
 
-    fn values(&self, kind: Kind, step: Step, figure: Figure) -> Vec<f64> {
+    fn values(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Vec<f64> {
         let samples = self.samples.iter().filter(|sample| (sample.kind, sample.step) == (kind, step));
-        samples.filter_map(|sample| sample.figures.get(&figure).copied()).collect()
+        samples.filter_map(|sample| sample.figures.get(&metric).copied()).collect()
     }
 
-    pub(super) fn spread(&self, kind: Kind, step: Step, figure: Figure) -> Option<Spread> {
-        Spread::of(&self.values(kind, step, figure))
+    pub(super) fn spread(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Option<Spread> {
+        Spread::from_values(&self.values(kind, step, metric))
     }
 
     /// One process beside a process each.
-    pub(super) fn verdict(&self, step: Step, figure: Figure) -> Option<Verdict> {
-        let one = self.spread(Kind::OneProcess, step, figure)?;
-        Some(one.beside(&self.spread(Kind::ProcessEach, step, figure)?))
+    pub(super) fn compare_deployments(&self, step: Step, metric: BenchMetric) -> Option<Comparison> {
+        let one = self.spread(DeploymentKind::OneProcess, step, metric)?;
+        Some(one.compare(&self.spread(DeploymentKind::ProcessEach, step, metric)?))
     }
 
     /// Of all rounds: one that failed is not to vanish behind those that did not.
-    pub(super) fn failed(&self, kind: Kind) -> f64 {
+    pub(super) fn failed(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
-        samples.filter_map(|sample| sample.figures.get(&Figure::Failed)).sum()
+        samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
     }
 
     /// The greatest number of brokers that was hosted in every round, and whether more were tried.
-    pub(super) fn hosted(&self, kind: Kind) -> (Option<u32>, bool) {
+    pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let rounds = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
         let tried = self.steps(|step| matches!(step, Step::Hosts(_)) && rounds(step).next().is_some());
         let works = |step: &&Step| rounds(**step).all(|sample| is_hosted(**step, &sample.figures));
@@ -167,12 +167,12 @@ impl Report {
 }
 
 /// Whether clients of so many brokers were served well.
-pub(super) fn is_hosted(step: Step, figures: &BTreeMap<Figure, f64>) -> bool {
+pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
     let Step::Hosts(brokers) = step else { return false };
-    let figure = |figure| figures.get(&figure).copied().unwrap_or(f64::NAN);
-    figure(Figure::Failed) == 0.0
-        && figure(Figure::P99Ms) <= HOSTED_P99_MS
-        && figure(Figure::MessagesPerS) >= HOSTED_SHARE * f64::from(brokers * HOSTED_RATE)
+    let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
+    metric(BenchMetric::Failed) == 0.0
+        && metric(BenchMetric::P99Ms) <= HOSTED_P99_MS
+        && metric(BenchMetric::MessagesPerS) >= HOSTED_THROUGHPUT_SHARE * f64::from(brokers * HOSTED_RATE)
 }
 
 #[cfg(test)]
@@ -181,16 +181,16 @@ pub(super) mod tests {
 
     /// One figure in several rounds.
     pub(in crate::tools::bench::colocated) fn samples(
-        kind: Kind,
+        kind: DeploymentKind,
         step: Step,
-        figure: Figure,
+        metric: BenchMetric,
         values: &[f64],
     ) -> Vec<Sample> {
         let sample = |(round, value): (usize, &f64)| Sample {
             kind,
             round: u32::try_from(round).unwrap(),
             step,
-            figures: [(figure, *value)].into(),
+            figures: [(metric, *value)].into(),
         };
         values.iter().enumerate().map(sample).collect()
     }
@@ -211,39 +211,39 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_overlaps_does_not_differ() {
+    fn overlapping_ranges_count_as_no_difference() {
         let check = |one: &[f64], other: &[f64], expected| {
-            assert_eq!(Spread::of(one).unwrap().beside(&Spread::of(other).unwrap()), expected, "{one:?} {other:?}");
+            assert_eq!(Spread::from_values(one).unwrap().compare(&Spread::from_values(other).unwrap()), expected, "{one:?} {other:?}");
         };
-        check(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Verdict::Less);
-        check(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Verdict::More);
-        check(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Verdict::NoDifference);
-        check(&[1.0, 2.0], &[4.0, 5.0, 6.0], Verdict::Unknown);
-        assert_eq!(Spread::of(&[]), None);
-        let spread = Spread::of(&[3.0, 1.0, 2.0]).unwrap();
-        assert_eq!(spread, Spread { middle: 2.0, least: 1.0, greatest: 3.0, rounds: 3 });
+        check(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Comparison::Less);
+        check(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Comparison::More);
+        check(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NoDifference);
+        check(&[1.0, 2.0], &[4.0, 5.0, 6.0], Comparison::Unknown);
+        assert_eq!(Spread::from_values(&[]), None);
+        let spread = Spread::from_values(&[3.0, 1.0, 2.0]).unwrap();
+        assert_eq!(spread, Spread { median: 2.0, min: 1.0, max: 3.0, rounds: 3 });
     }
 
     #[test]
     fn one_failed_round_of_three_is_a_failure() {
-        let report = report(samples(Kind::OneProcess, Step::Full, Figure::Failed, &[0.0, 7.0, 0.0]));
-        assert!((report.failed(Kind::OneProcess) - 7.0).abs() < 1e-9);
+        let report = report(samples(DeploymentKind::OneProcess, Step::Full, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
+        assert!((report.failed(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 
     #[test]
-    fn brokers_are_hosted_while_every_round_serves_them() {
+    fn brokers_count_as_hosted_only_if_every_round_meets_the_limits() {
         let hosts = |brokers, p99: f64| Sample {
-            kind: Kind::OneProcess,
+            kind: DeploymentKind::OneProcess,
             round: 0,
             step: Step::Hosts(brokers),
             figures: [
-                (Figure::Failed, 0.0),
-                (Figure::P99Ms, p99),
-                (Figure::MessagesPerS, f64::from(brokers * HOSTED_RATE)),
+                (BenchMetric::Failed, 0.0),
+                (BenchMetric::P99Ms, p99),
+                (BenchMetric::MessagesPerS, f64::from(brokers * HOSTED_RATE)),
             ]
             .into(),
         };
-        let hosted = |samples: Vec<Sample>| report(samples).hosted(Kind::OneProcess);
+        let hosted = |samples: Vec<Sample>| report(samples).max_hosted_brokers(DeploymentKind::OneProcess);
         assert_eq!(hosted(vec![hosts(8, 1.0), hosts(32, 2.0)]), (Some(32), false));
         assert_eq!(hosted(vec![hosts(8, 1.0), hosts(32, 2.0), hosts(32, 21.0)]), (Some(8), true));
         assert_eq!(hosted(vec![hosts(8, 21.0)]), (None, true));

@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::brokers::Kind;
-use super::outcome::{Figure, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Spread, Step, Verdict};
-use crate::tools::bench::figures::show;
+use super::brokers::DeploymentKind;
+use super::outcome::{BenchMetric, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Spread, Step, Comparison};
+use crate::tools::bench::figures::format_number;
 
 /// A page of Markdown, which reads well in a terminal too.
-pub(super) fn text(report: &Report) -> String {
+pub(super) fn render(report: &Report) -> String {
     let Report { command, brokers, rounds, duration_s, date, revision, machine, .. } = report;
     let mut text = format!(
         "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: {rounds}, seconds of a load: {duration_s}, \
@@ -18,10 +18,10 @@ pub(super) fn text(report: &Report) -> String {
         text += "**Measured with a debug build, whose figures say nothing about speed.**\n\n";
     }
     let answers = [
-        ("From which load on is one process better?", loads(report)),
-        ("How many brokers can it host?", hosts(report)),
-        ("What does a busy neighbour cost?", neighbour(report)),
-        ("How long are brokers away when a process dies?", death(report)),
+        ("From which load on is one process better?", load_summary(report)),
+        ("How many brokers can it host?", capacity_summary(report)),
+        ("What does a busy neighbour cost?", neighbour_summary(report)),
+        ("How long are brokers away when a process dies?", crash_summary(report)),
     ];
     for (question, answer) in answers {
         let _ = writeln!(text, "- **{question}** {answer}");
@@ -43,7 +43,7 @@ pub(super) fn text(report: &Report) -> String {
          - Brokers are hosted while each gets its {HOSTED_RATE} messages a second through with a p99 of {HOSTED_P99_MS} ms at most.\n\
          - A process dies by `kill -9` and is started again at once; its brokers are back when all of them take messages.\n"
     );
-    if report.kinds().contains(&Kind::JavaContainer) {
+    if report.kinds().contains(&DeploymentKind::JavaContainer) {
         text +=
             "- Java's brokers had load until the CPU of a message stood still, after a million messages at least.\n";
     }
@@ -51,32 +51,32 @@ pub(super) fn text(report: &Report) -> String {
 }
 
 /// Where one process is better in two figures.
-fn loads(report: &Report) -> String {
+fn load_summary(report: &Report) -> String {
     let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Full));
-    let better = |figure| {
-        let verdicts = steps.iter().filter_map(|step| Some((*step, report.verdict(*step, figure)?)));
-        from_which(&verdicts.collect::<Vec<_>>())
+    let better = |metric| {
+        let comparisons = steps.iter().filter_map(|step| Some((*step, report.compare_deployments(*step, metric)?)));
+        describe_break_even(&comparisons.collect::<Vec<_>>())
     };
-    format!("By CPU {}. By p99 {}.", better(Figure::CpuUsPerMessage), better(Figure::P99Ms))
+    format!("By CPU {}. By p99 {}.", better(BenchMetric::CpuUsPerMessage), better(BenchMetric::P99Ms))
 }
 
 /// Of loads from low to high, with whether one process has less.
-fn from_which(verdicts: &[(Step, Verdict)]) -> String {
-    if verdicts.is_empty() || verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Unknown) {
+fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
+    if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
         return format!("nobody can tell from fewer than {ROUNDS_MIN} rounds");
     }
-    let names = |wanted: Verdict| {
-        let steps = verdicts.iter().filter(|(_, verdict)| *verdict == wanted).map(|(step, _)| load_name(*step));
+    let names = |wanted: Comparison| {
+        let steps = comparisons.iter().filter(|(_, comparison)| *comparison == wanted).map(|(step, _)| load_name(*step));
         steps.collect::<Vec<_>>().join(", ")
     };
-    let first = verdicts.iter().rposition(|(_, verdict)| *verdict != Verdict::Less).map_or(0, |last| last + 1);
-    let worse = names(Verdict::More);
-    let mut text = match verdicts.get(first) {
+    let first = comparisons.iter().rposition(|(_, comparison)| *comparison != Comparison::Less).map_or(0, |last| last + 1);
+    let worse = names(Comparison::More);
+    let mut text = match comparisons.get(first) {
         Some(_) if first == 0 => "at every load that was tried".to_owned(),
         Some((step, _)) => format!("from {} on", load_name(*step)),
-        None if names(Verdict::Less).is_empty() && worse.is_empty() => "there is no difference at any load".to_owned(),
-        None if names(Verdict::Less).is_empty() => "at no load".to_owned(),
-        None => format!("only at {}", names(Verdict::Less)),
+        None if names(Comparison::Less).is_empty() && worse.is_empty() => "there is no difference at any load".to_owned(),
+        None if names(Comparison::Less).is_empty() => "at no load".to_owned(),
+        None => format!("only at {}", names(Comparison::Less)),
     };
     if !worse.is_empty() {
         let _ = write!(text, "; a process each is better at {worse}");
@@ -95,47 +95,47 @@ fn load_name(step: Step) -> String {
     }
 }
 
-fn hosts(report: &Report) -> String {
-    let ours = [Kind::OneProcess, Kind::ProcessEach].into_iter().filter(|kind| report.kinds().contains(kind));
+fn capacity_summary(report: &Report) -> String {
+    let native_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach].into_iter().filter(|kind| report.kinds().contains(kind));
     let tried = report.steps(|step| matches!(step, Step::Hosts(_)));
-    let least = tried.first().map_or_else(String::new, |step| load_name(*step));
-    let one = |kind: Kind| {
-        let (brokers, more_failed) = report.hosted(kind);
-        let Some(brokers) = brokers else { return format!("{}: fewer than the {least} that were tried", kind.name()) };
+    let smallest = tried.first().map_or_else(String::new, |step| load_name(*step));
+    let describe = |kind: DeploymentKind| {
+        let (brokers, more_failed) = report.max_hosted_brokers(kind);
+        let Some(brokers) = brokers else { return format!("{}: fewer than the {smallest} that were tried", kind.name()) };
         let limit = if more_failed { "" } else { " or more" };
-        let figure = |figure| report.spread(kind, Step::Hosts(brokers), figure);
-        let (memory, cores) = (figure(Figure::MemoryMib), figure(Figure::Cores));
-        let needs = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
-            format!(" ({} MiB, {} cores)", show(memory.middle), show(cores.middle))
+        let metric = |metric| report.spread(kind, Step::Hosts(brokers), metric);
+        let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
+        let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
+            format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
         });
-        format!("{}: {brokers}{limit}{needs}", kind.name())
+        format!("{}: {brokers}{limit}{usage}", kind.name())
     };
-    format!("With {HOSTED_RATE} messages a second each, {}.", ours.map(one).collect::<Vec<_>>().join("; "))
+    format!("With {HOSTED_RATE} messages a second each, {}.", native_kinds.map(describe).collect::<Vec<_>>().join("; "))
 }
 
-fn neighbour(report: &Report) -> String {
-    let one = |kind: Kind| {
-        let p99 = |step| report.spread(kind, step, Figure::P99Ms);
+fn neighbour_summary(report: &Report) -> String {
+    let describe = |kind: DeploymentKind| {
+        let p99 = |step| report.spread(kind, step, BenchMetric::P99Ms);
         let (alone, beside) = p99(Step::Alone).zip(p99(Step::Beside))?;
-        Some(format!("{}: {} ms instead of {}", kind.name(), show(beside.middle), show(alone.middle)))
+        Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
     };
-    let costs: Vec<String> = report.kinds().into_iter().filter_map(one).collect();
-    let verdict = report.verdict(Step::Beside, Figure::P99Ms).map_or("", |verdict| match verdict {
-        Verdict::NoDifference => " Whether they share a process makes no difference.",
-        Verdict::Less => " One process is better.",
-        Verdict::More => " A process each is better.",
-        Verdict::Unknown => "",
+    let costs: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
+    let comparison = report.compare_deployments(Step::Beside, BenchMetric::P99Ms).map_or("", |comparison| match comparison {
+        Comparison::NoDifference => " Whether they share a process makes no difference.",
+        Comparison::Less => " One process is better.",
+        Comparison::More => " A process each is better.",
+        Comparison::Unknown => "",
     });
-    format!("The p99 of a broker with a light load beside a saturated one, {}.{verdict}", costs.join("; "))
+    format!("The p99 of a broker with a light load beside a saturated one, {}.{comparison}", costs.join("; "))
 }
 
-fn death(report: &Report) -> String {
-    let one = |kind: Kind| {
-        let figure = |figure| Some(report.spread(kind, Step::Death, figure)?.middle);
-        let (brokers, seconds) = (figure(Figure::BrokersAway)?, figure(Figure::AwayS)?);
-        Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, show(seconds)))
+fn crash_summary(report: &Report) -> String {
+    let describe = |kind: DeploymentKind| {
+        let metric = |metric| Some(report.spread(kind, Step::Death, metric)?.median);
+        let (brokers, seconds) = (metric(BenchMetric::BrokersAway)?, metric(BenchMetric::AwayS)?);
+        Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
     };
-    let away: Vec<String> = report.kinds().into_iter().filter_map(one).collect();
+    let away: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
     format!("Killed and started again at once, {}.", away.join("; "))
 }
 
@@ -146,16 +146,16 @@ fn table(text: &mut String, report: &Report) {
     let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));
     let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
     for step in report.steps(|_| true) {
-        for (figure, name, unit) in figures_of(step) {
+        for (metric, name, unit) in metrics_of(step) {
             let cells: Vec<String> =
-                kinds.iter().map(|kind| report.spread(*kind, step, *figure).map_or("-".into(), cell)).collect();
-            let verdict = match report.verdict(step, *figure) {
-                Some(Verdict::Less) => "less",
-                Some(Verdict::More) => "more",
-                Some(Verdict::NoDifference) => "no difference",
-                Some(Verdict::Unknown) | None => "-",
+                kinds.iter().map(|kind| report.spread(*kind, step, *metric).map_or("-".into(), cell)).collect();
+            let comparison = match report.compare_deployments(step, *metric) {
+                Some(Comparison::Less) => "less",
+                Some(Comparison::More) => "more",
+                Some(Comparison::NoDifference) => "no difference",
+                Some(Comparison::Unknown) | None => "-",
             };
-            let _ = writeln!(text, "| {}: {name}{unit} | {} | {verdict} |", load_name(step), cells.join(" | "));
+            let _ = writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", load_name(step), cells.join(" | "));
         }
     }
     let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed(*kind))).collect();
@@ -164,21 +164,21 @@ fn table(text: &mut String, report: &Report) {
 
 fn cell(spread: Spread) -> String {
     match spread.rounds {
-        1 => show(spread.middle),
-        _ => format!("{} ({} to {})", show(spread.middle), show(spread.least), show(spread.greatest)),
+        1 => format_number(spread.median),
+        _ => format!("{} ({} to {})", format_number(spread.median), format_number(spread.min), format_number(spread.max)),
     }
 }
 
-fn figures_of(step: Step) -> &'static [(Figure, &'static str, &'static str)] {
-    const CPU: (Figure, &str, &str) = (Figure::CpuUsPerMessage, "CPU of a message", ", us");
-    const P99: (Figure, &str, &str) = (Figure::P99Ms, "p99", ", ms");
-    const MEMORY: (Figure, &str, &str) = (Figure::MemoryMib, "memory", ", MiB");
+fn metrics_of(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
+    const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU of a message", ", us");
+    const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
+    const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
     match step {
         Step::Rate(_) => &[CPU, P99],
-        Step::Full => &[(Figure::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
+        Step::Full => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
         Step::Alone | Step::Beside => &[P99],
-        Step::Death => &[(Figure::BrokersAway, "brokers away", ""), (Figure::AwayS, "for", ", s")],
-        Step::Hosts(_) => &[(Figure::Cores, "CPU", ", cores"), P99, MEMORY, (Figure::ReadyS, "ready", ", s")],
+        Step::Death => &[(BenchMetric::BrokersAway, "brokers away", ""), (BenchMetric::AwayS, "for", ", s")],
+        Step::Hosts(_) => &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")],
     }
 }
 
@@ -188,11 +188,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_from_which_load_on() {
-        use Verdict::{Less, More, NoDifference, Unknown};
-        let check = |verdicts: [Verdict; 3], expected: &str| {
+    fn the_summary_names_the_break_even_load() {
+        use Comparison::{Less, More, NoDifference, Unknown};
+        let check = |comparisons: [Comparison; 3], expected: &str| {
             let steps = [Step::Rate(500), Step::Rate(2000), Step::Full];
-            assert_eq!(from_which(&steps.into_iter().zip(verdicts).collect::<Vec<_>>()), expected);
+            assert_eq!(describe_break_even(&steps.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
         };
         check([Less, Less, Less], "at every load that was tried");
         check([NoDifference, Less, Less], "from 2000 messages/s on");
@@ -204,34 +204,34 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_answers_and_every_figure_with_its_spread() {
-        let both = |step, figure, one: [f64; 3], each: [f64; 3]| {
-            [samples(Kind::OneProcess, step, figure, &one), samples(Kind::ProcessEach, step, figure, &each)].concat()
+    fn the_report_has_conclusions_and_every_metric_with_its_range() {
+        let both = |step, metric, one: [f64; 3], each: [f64; 3]| {
+            [samples(DeploymentKind::OneProcess, step, metric, &one), samples(DeploymentKind::ProcessEach, step, metric, &each)].concat()
         };
         let mut report = report(
             [
-                both(Step::Rate(500), Figure::CpuUsPerMessage, [10.0, 11.0, 12.0], [20.0, 21.0, 22.0]),
-                both(Step::Rate(500), Figure::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
-                both(Step::Full, Figure::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
-                both(Step::Alone, Figure::P99Ms, [0.5; 3], [0.5; 3]),
-                both(Step::Beside, Figure::P99Ms, [5.0; 3], [4.0; 3]),
-                both(Step::Death, Figure::BrokersAway, [4.0; 3], [1.0; 3]),
-                both(Step::Death, Figure::AwayS, [0.3; 3], [0.2; 3]),
+                both(Step::Rate(500), BenchMetric::CpuUsPerMessage, [10.0, 11.0, 12.0], [20.0, 21.0, 22.0]),
+                both(Step::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
+                both(Step::Full, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
+                both(Step::Alone, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
+                both(Step::Beside, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
+                both(Step::Death, BenchMetric::BrokersAway, [4.0; 3], [1.0; 3]),
+                both(Step::Death, BenchMetric::AwayS, [0.3; 3], [0.2; 3]),
             ]
             .concat(),
         );
         // Two figures of a step are of one sample.
         report.samples.retain(|sample| sample.step != Step::Death);
-        for (kind, away, seconds) in [(Kind::OneProcess, 4.0, 0.3), (Kind::ProcessEach, 1.0, 0.2)] {
-            let mut samples = samples(kind, Step::Death, Figure::BrokersAway, &[away; 3]);
+        for (kind, away, seconds) in [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessEach, 1.0, 0.2)] {
+            let mut samples = samples(kind, Step::Death, BenchMetric::BrokersAway, &[away; 3]);
             for sample in &mut samples {
-                sample.figures.insert(Figure::AwayS, seconds);
+                sample.figures.insert(BenchMetric::AwayS, seconds);
             }
             report.samples.extend(samples);
         }
         report.failures = vec!["round 2, one process: cannot start".into()];
-        let text = text(&report);
-        let says = [
+        let text = render(&report);
+        let expected_lines = [
             "By CPU at every load that was tried. By p99 there is no difference at any load.",
             "again at once, one process: 4 of 4 for 0.30 s; a process each: 1 of 4 for 0.20 s.",
             "one process: 5.00 ms instead of 0.50; a process each: 4.00 ms instead of 0.50. A process each is better.",
@@ -240,8 +240,8 @@ mod tests {
             "| requests that failed, all rounds together | 5 | 0 | |",
             "- round 2, one process: cannot start",
         ];
-        for words in says {
-            assert!(text.contains(words), "{words}\n{text}");
+        for line in expected_lines {
+            assert!(text.contains(line), "{line}\n{text}");
         }
     }
 }

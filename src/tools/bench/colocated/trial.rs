@@ -5,31 +5,31 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Arguments;
-use super::brokers::{Brokers, Kind, Plan, Ports, once};
-use super::outcome::{Figure, HOSTED_RATE, Sample, Step, is_hosted};
+use super::brokers::{Brokers, DeploymentKind, Plan, Ports, call_once};
+use super::outcome::{BenchMetric, HOSTED_RATE, Sample, Step, is_hosted};
 use crate::env::Env;
 use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
 use crate::tools::bench::Error;
-use crate::tools::bench::arguments::{Mode, Pids, SendArguments, Shared, Sizes, Warmup, What};
-use crate::tools::bench::cluster::Target;
-use crate::tools::bench::message::{Composer, Shape, Times};
+use crate::tools::bench::arguments::{Mode, Pids, SendArguments, CommonArguments, SizeRange, Warmup, Workload};
+use crate::tools::bench::cluster::TargetQueue;
+use crate::tools::bench::message::{RequestBuilder, RequestShape, SendTimes};
 use crate::tools::bench::report::Report;
 use crate::tools::bench::run::measure;
 
 const TOPIC: &str = "colocated";
-const SIZE: Sizes = Sizes { min: 1024, max: 1024 };
+const SIZE: SizeRange = SizeRange { min: 1024, max: 1024 };
 /// Of the broker whose neighbour is saturated.
 const LIGHT_RATE: u32 = 200;
 /// Load before each measurement, and when it is only to be seen whether it works.
 const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(50));
 /// A saturated neighbour works until after the light load, which may begin later than it; the same.
-const AFTER: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(300));
+const NEIGHBOUR_OVERRUN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(300));
 /// Between two tries to send to a broker whose process died.
-const RETRY: Duration = Duration::from_millis(5);
-const AWAY_MAX: Duration = Duration::from_secs(240);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 /// Java's brokers take ten seconds and more to come back; that differs little from time to time.
-const JAVA_DEATHS_MAX: u32 = 3;
+const JAVA_CRASHES_MAX: u32 = 3;
 
 /// What all rounds share.
 pub(super) struct Trial<'a> {
@@ -56,22 +56,22 @@ struct Load<'a> {
 
 impl Trial<'_> {
     /// Brokers of ours: from their start to their stop.
-    pub(super) async fn round(&self, kind: Kind, round: u32, samples: &mut Vec<Sample>) -> Result<(), Error> {
-        let mut keep = |step, figures| samples.push(Sample { kind, round, step, figures });
+    pub(super) async fn native_round(&self, kind: DeploymentKind, round: u32, samples: &mut Vec<Sample>) -> Result<(), Error> {
+        let mut record = |step, metrics| samples.push(Sample { kind, round, step, figures: metrics });
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
-        self.loads(&brokers, &mut keep).await?;
-        keep(Step::Death, self.death(&mut brokers).await?);
+        self.measure_loads(&brokers, &mut record).await?;
+        record(Step::Death, self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
-        self.hosts(kind, &mut keep).await
+        self.measure_capacity(kind, &mut record).await
     }
 
     /// More and more brokers.
-    async fn hosts(&self, kind: Kind, keep: &mut impl FnMut(Step, Figures)) -> Result<(), Error> {
+    async fn measure_capacity(&self, kind: DeploymentKind, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for brokers in &self.arguments.hosts {
-            let (step, figures) = (Step::Hosts(*brokers), self.hosting(kind, *brokers).await);
+            let (step, metrics) = (Step::Hosts(*brokers), self.measure_broker_count(kind, *brokers).await);
             // Brokers that do not start are not hosted, and a step without figures says so.
-            keep(step, figures.as_ref().ok().cloned().unwrap_or_default());
-            if !is_hosted(step, &figures?) {
+            record(step, metrics.as_ref().ok().cloned().unwrap_or_default());
+            if !is_hosted(step, &metrics?) {
                 // More of them would only take longer.
                 break;
             }
@@ -79,69 +79,69 @@ impl Trial<'_> {
         Ok(())
     }
 
-    async fn hosting(&self, kind: Kind, brokers: u32) -> Result<Figures, Error> {
-        let load = Load { rate: Some(brokers * HOSTED_RATE), connections: 1, ..self.load() };
+    async fn measure_broker_count(&self, kind: DeploymentKind, brokers: u32) -> Result<MetricValues, Error> {
+        let load = Load { rate: Some(brokers * HOSTED_RATE), connections: 1, ..self.full_load() };
         let brokers = self.start(kind, brokers).await?;
-        let mut figures = figures(&self.send(&brokers, load).await?);
-        figures.insert(Figure::ReadyS, brokers.ready.as_secs_f64());
+        let mut metrics = metrics_from_report(&self.send(&brokers, load).await?);
+        metrics.insert(BenchMetric::ReadyS, brokers.startup_time.as_secs_f64());
         brokers.stop().await;
-        Ok(figures)
+        Ok(metrics)
     }
 
     /// Java's: started once and warm before the first round. Deaths come last, as none is warm after that.
-    pub(super) async fn java(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
-        let kind = Kind::JavaContainer;
+    pub(super) async fn java_rounds(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
+        let kind = DeploymentKind::JavaContainer;
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
         // To see whether it works nobody has to wait for compilers.
         if !self.arguments.quick {
-            self.send(&brokers, Load { warmup: Warmup::Steady, ..self.load() }).await?;
+            self.send(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
         }
         for round in 0..self.arguments.rounds {
             eprintln!("round {} of {}: {}", round + 1, self.arguments.rounds, kind.name());
-            let mut keep = |step, figures| samples.push(Sample { kind, round, step, figures });
-            self.loads(&brokers, &mut keep).await?;
+            let mut record = |step, metrics| samples.push(Sample { kind, round, step, figures: metrics });
+            self.measure_loads(&brokers, &mut record).await?;
         }
-        for round in 0..self.arguments.rounds.min(JAVA_DEATHS_MAX) {
-            let figures = self.death(&mut brokers).await?;
-            samples.push(Sample { kind, round, step: Step::Death, figures });
+        for round in 0..self.arguments.rounds.min(JAVA_CRASHES_MAX) {
+            let metrics = self.measure_crash_recovery(&mut brokers).await?;
+            samples.push(Sample { kind, round, step: Step::Death, figures: metrics });
         }
         brokers.stop().await;
         Ok(())
     }
 
-    async fn start(&self, kind: Kind, brokers: u32) -> Result<Brokers, Error> {
+    async fn start(&self, kind: DeploymentKind, brokers: u32) -> Result<Brokers, Error> {
         let Trial { program, class_path, ref ports, .. } = *self;
         Brokers::start(self.env, &Plan { kind, brokers: brokers as usize, program, class_path, ports }).await
     }
 
     /// Growing loads on all brokers, and a light one on the first: alone, and last beside a saturated second one. What a full load has written goes
     /// to the disk in the seconds after it, so that nothing without such a load comes behind one.
-    async fn loads(&self, brokers: &Brokers, keep: &mut impl FnMut(Step, Figures)) -> Result<(), Error> {
+    async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for rate in &self.arguments.rates {
-            let load = Load { rate: Some(*rate), ..self.load() };
-            keep(Step::Rate(*rate), figures(&self.send(brokers, load).await?));
+            let load = Load { rate: Some(*rate), ..self.full_load() };
+            record(Step::Rate(*rate), metrics_from_report(&self.send(brokers, load).await?));
         }
-        let light = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.load() };
-        keep(Step::Alone, figures(&self.send(brokers, light).await?));
-        keep(Step::Full, figures(&self.send(brokers, self.load()).await?));
-        let heavy = Load { broker: Some("broker-1"), duration: light.duration + self.of(AFTER), ..self.load() };
+        let light = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.full_load() };
+        record(Step::Alone, metrics_from_report(&self.send(brokers, light).await?));
+        record(Step::Full, metrics_from_report(&self.send(brokers, self.full_load()).await?));
+        let heavy = Load { broker: Some("broker-1"), duration: light.duration + self.pick_duration(NEIGHBOUR_OVERRUN), ..self.full_load() };
         let (beside, saturated) = tokio::join!(self.send(brokers, light), self.send(brokers, heavy));
-        keep(Step::Beside, with_failures_of(figures(&beside?), &figures(&saturated?)));
+        record(Step::Beside, with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)));
         Ok(())
     }
 
     /// As many sends as fill the machine.
-    fn load(&self) -> Load<'static> {
-        let (warmup, duration) = (Warmup::Time(self.of(WARMUP)), self.arguments.duration);
+    fn full_load(&self) -> Load<'static> {
+        let (warmup, duration) = (Warmup::Time(self.pick_duration(WARMUP)), self.arguments.duration);
         Load { broker: None, rate: None, connections: 2, inflight: 16, warmup, duration }
     }
 
-    fn of(&self, (usual, quick): (Duration, Duration)) -> Duration {
+    fn pick_duration(&self, (usual, quick): (Duration, Duration)) -> Duration {
         if self.arguments.quick { quick } else { usual }
     }
 
     async fn send(&self, brokers: &Brokers, load: Load<'_>) -> Result<Report, Error> {
-        let shared = Shared {
+        let shared = CommonArguments {
             namesrv: Some(brokers.namesrv.clone()),
             topic: TOPIC.to_owned(),
             queues: 4,
@@ -163,64 +163,64 @@ impl Trial<'_> {
             messages: None,
             send_time: false,
         };
-        measure(&What::Send(send), self.env, false).await
+        measure(&Workload::Send(send), self.env, false).await
     }
 
     /// Kills the first process and starts it again, as whoever watches it does: until all its brokers take messages again.
-    async fn death(&self, brokers: &mut Brokers) -> Result<Figures, Error> {
-        let began = self.env.clock.monotonic();
-        let away = brokers.crash()?;
-        for (number, address) in brokers.addresses.iter().enumerate().take(away) {
-            let target = Target {
+    async fn measure_crash_recovery(&self, brokers: &mut Brokers) -> Result<MetricValues, Error> {
+        let started_at = self.env.clock.monotonic();
+        let crashed = brokers.crash()?;
+        for (number, address) in brokers.addresses.iter().enumerate().take(crashed) {
+            let target = TargetQueue {
                 topic: TOPIC.into(),
                 broker: format!("broker-{number}").into(),
                 address: address.as_str().into(),
                 queue: QueueId(0),
             };
-            while !self.takes_messages(&target).await {
-                if self.env.clock.monotonic().saturating_sub(began) > AWAY_MAX {
-                    let text = format!("{} takes no message {AWAY_MAX:?} after its process died", target.broker);
+            while !self.accepts_sends(&target).await {
+                if self.env.clock.monotonic().saturating_sub(started_at) > RECOVERY_TIMEOUT {
+                    let text = format!("{} takes no message {RECOVERY_TIMEOUT:?} after its process died", target.broker);
                     return Err(Error::Start(std::io::Error::other(text)));
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        let took = self.env.clock.monotonic().saturating_sub(began);
+        let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         #[expect(clippy::cast_precision_loss, reason = "a handful")]
-        let away = away as f64;
-        Ok([(Figure::AwayS, took.as_secs_f64()), (Figure::BrokersAway, away)].into())
+        let crashed = crashed as f64;
+        Ok([(BenchMetric::AwayS, elapsed.as_secs_f64()), (BenchMetric::BrokersAway, crashed)].into())
     }
 
-    async fn takes_messages(&self, target: &Target) -> bool {
-        let shape = Shape { queues: 4, batch: 1, sizes: SIZE, send_time: false };
-        let composer = Composer::new("bench-producer", shape, self.env.entropy.next_u64());
-        let now = Times { born: Millis(self.env.clock.now_millis()), due_us: 0 };
-        let (command, _) = composer.request(0, target, now);
-        once(self.env, &target.address, command).await.is_some_and(|answer| answer.code == response::SUCCESS)
+    async fn accepts_sends(&self, target: &TargetQueue) -> bool {
+        let shape = RequestShape { queues: 4, batch: 1, sizes: SIZE, send_time: false };
+        let builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
+        let now = SendTimes { born: Millis(self.env.clock.now_millis()), due_us: 0 };
+        let (command, _) = builder.request(0, target, now);
+        call_once(self.env, &target.address, command).await.is_some_and(|response| response.code == response::SUCCESS)
     }
 }
 
-type Figures = BTreeMap<Figure, f64>;
+type MetricValues = BTreeMap<BenchMetric, f64>;
 
 /// What a load says about the servers.
 #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
-fn figures(report: &Report) -> Figures {
+fn metrics_from_report(report: &Report) -> MetricValues {
     let result = &report.result;
     let failed = result.errors.values().sum::<u64>();
-    let mut figures: Figures = [(Figure::MessagesPerS, result.messages_per_s), (Figure::Failed, failed as f64)].into();
-    figures.extend(result.latency.as_ref().map(|latency| (Figure::P99Ms, latency.p99_us as f64 / 1e3)));
+    let mut metrics: MetricValues = [(BenchMetric::MessagesPerS, result.messages_per_s), (BenchMetric::Failed, failed as f64)].into();
+    metrics.extend(result.latency.as_ref().map(|latency| (BenchMetric::P99Ms, latency.p99_us as f64 / 1e3)));
     if let Some(server) = &report.server {
-        figures.insert(Figure::Cores, server.cpu_s / result.elapsed_s);
-        figures.extend(server.cpu_us_per_message.map(|cpu| (Figure::CpuUsPerMessage, cpu)));
-        figures.insert(Figure::MemoryMib, server.pss_bytes.unwrap_or(server.rss_bytes) as f64 / 1_048_576.0);
+        metrics.insert(BenchMetric::Cores, server.cpu_s / result.elapsed_s);
+        metrics.extend(server.cpu_us_per_message.map(|cpu| (BenchMetric::CpuUsPerMessage, cpu)));
+        metrics.insert(BenchMetric::MemoryMib, server.pss_bytes.unwrap_or(server.rss_bytes) as f64 / 1_048_576.0);
     }
-    figures
+    metrics
 }
 
 /// The figures of a broker; what failed at its neighbour has failed too.
-fn with_failures_of(mut figures: Figures, neighbour: &Figures) -> Figures {
-    *figures.entry(Figure::Failed).or_default() += neighbour.get(&Figure::Failed).copied().unwrap_or_default();
-    figures
+fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
+    *metrics.entry(BenchMetric::Failed).or_default() += neighbour.get(&BenchMetric::Failed).copied().unwrap_or_default();
+    metrics
 }
 
 #[cfg(test)]
@@ -253,16 +253,16 @@ mod tests {
         let program = Path::new("/bin/false");
         let trial = Trial { env: &env, arguments: &arguments, program, class_path: None, ports: Ports::default() };
         let mut samples = Vec::new();
-        let kind = Kind::OneProcess;
-        let mut keep = |step, figures| samples.push(Sample { kind, round: 0, step, figures });
-        let error = trial.hosts(kind, &mut keep).await.unwrap_err().to_string();
+        let kind = DeploymentKind::OneProcess;
+        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, metrics });
+        let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has ended"), "{error}");
-        assert_eq!(report(samples).hosted(kind), (None, true));
+        assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));
     }
 
     #[test]
     fn failures_of_the_neighbour_count() {
-        let figures = |failed| Figures::from([(Figure::Failed, failed), (Figure::P99Ms, 2.0)]);
-        assert_eq!(with_failures_of(figures(1.0), &figures(4.0)), figures(5.0));
+        let metrics = |failed| MetricValues::from([(BenchMetric::Failed, failed), (BenchMetric::P99Ms, 2.0)]);
+        assert_eq!(with_failures_of(metrics(1.0), &metrics(4.0)), metrics(5.0));
     }
 }

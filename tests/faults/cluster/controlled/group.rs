@@ -10,8 +10,8 @@ use mqcontainer::protocol::headers::controller::ControllerMetadata;
 use mqcontainer::protocol::json;
 use tempfile::TempDir;
 
-use crate::cluster::dledger::clients::{Lookout, paced};
-use crate::cluster::member::{self, Member, Place};
+use crate::cluster::dledger::clients::{LeaderWatcher, scaled_for_java};
+use crate::cluster::member::{self, Member, NetworkHost};
 use crate::cluster::network::{Host, Network};
 use crate::support::{DEADLINE, Outcome, Peer};
 
@@ -23,17 +23,17 @@ pub const PROCESSES: usize = 6;
 const PORT: u16 = 20_911;
 
 /// Java's slaves come back into the set sooner for the next fault, and its idle timer wheel does not take half a core. A new master waits for neither.
-const FOR_JAVA: &str = "registerNameServerPeriod=10000\nhaSendHeartbeatInterval=1000\nhaHousekeepingInterval=4000\ntimerWheelEnable=false\n";
+const JAVA_BROKER_SETTINGS: &str = "registerNameServerPeriod=10000\nhaSendHeartbeatInterval=1000\nhaHousekeepingInterval=4000\ntimerWheelEnable=false\n";
 
 /// Within this time a Java slave has registered and connected once more.
-const SLAVE_PATIENCE: Duration = Duration::from_secs(16);
+const SLAVE_RECONNECT_TIMEOUT: Duration = Duration::from_secs(16);
 
 pub struct Group {
     pub members: Vec<Member>,
-    names: Member,
+    name_server: Member,
     /// The class path, when they are Java's.
-    java: Option<String>,
-    _folder: TempDir,
+    java_class_path: Option<String>,
+    _dir: TempDir,
 }
 
 impl Group {
@@ -42,40 +42,40 @@ impl Group {
     }
 
     pub fn start(network: &Network) -> Outcome<Group> {
-        let folder = tempfile::tempdir()?;
-        let (path, here) = (folder.path(), network.place(Host::TEST));
+        let dir = tempfile::tempdir()?;
+        let (path, test_host) = (dir.path(), network.network_host(Host::TEST));
         let text = format!("listenPort={PORT}\nkvConfigPath={}/kvConfig.json\n", path.display());
-        let mut names = Member::of_conf(path, "namesrv", &text, (here, PORT))?;
-        names.start()?;
-        let places: Vec<Place> = (0..PROCESSES).map(|process| network.place(Group::host(process))).collect();
-        let controllers: Vec<String> = places[BROKERS..].iter().map(|place| format!("{}:{PORT}", place.ip)).collect();
-        let java = std::env::var("FAULTS_JAVA").ok();
-        let more = if java.is_some() { FOR_JAVA } else { "" };
+        let mut name_server = Member::from_conf(path, "namesrv", &text, (test_host, PORT))?;
+        name_server.start()?;
+        let hosts: Vec<NetworkHost> = (0..PROCESSES).map(|process| network.network_host(Group::host(process))).collect();
+        let controllers: Vec<String> = hosts[BROKERS..].iter().map(|host| format!("{}:{PORT}", host.ip)).collect();
+        let java_class_path = std::env::var("FAULTS_JAVA").ok();
+        let extra_settings = if java_class_path.is_some() { JAVA_BROKER_SETTINGS } else { "" };
         let mut members = Vec::new();
-        for (number, place) in places.into_iter().enumerate() {
-            let name = format!("n{number}");
-            let text = match number.checked_sub(BROKERS) {
-                None => broker(&path.join(&name), place, &names.address[0], &controllers) + more,
-                Some(number) => controller(&path.join(&name), number, &controllers),
+        for (index, host) in hosts.into_iter().enumerate() {
+            let name = format!("n{index}");
+            let text = match index.checked_sub(BROKERS) {
+                None => broker_config(&path.join(&name), host, &name_server.address[0], &controllers) + extra_settings,
+                Some(index) => controller_config(&path.join(&name), index, &controllers),
             };
-            members.push(Member::of_conf(path, &name, &text, (place, PORT))?);
+            members.push(Member::from_conf(path, &name, &text, (host, PORT))?);
         }
-        let mut group = Group { members, names, java, _folder: folder };
-        (0..PROCESSES).rev().try_for_each(|process| group.run(process))?;
+        let mut group = Group { members, name_server, java_class_path, _dir: dir };
+        (0..PROCESSES).rev().try_for_each(|process| group.start_process(process))?;
         Ok(group)
     }
 
     /// Starts one of them.
-    pub fn run(&mut self, process: usize) -> Outcome<()> {
+    pub fn start_process(&mut self, process: usize) -> Outcome<()> {
         let class = if process < BROKERS { "broker.BrokerStartup" } else { "controller.ControllerStartup" };
-        match &self.java {
+        match &self.java_class_path {
             Some(class_path) => self.members[process].start_java(class_path, class),
             None => self.members[process].start(),
         }
     }
 
     pub fn is_java(&self) -> bool {
-        self.java.is_some()
+        self.java_class_path.is_some()
     }
 
     pub fn addresses(&self) -> Vec<String> {
@@ -83,24 +83,24 @@ impl Group {
     }
 
     /// Waits until all Controllers know their leader and all brokers are in sync. Says who is master, and who that leader.
-    pub async fn is_whole(&self, lookout: &Lookout) -> (usize, usize) {
-        let began = Instant::now();
+    pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> (usize, usize) {
+        let started = Instant::now();
         loop {
-            if let Ok(Some(roles)) = tokio::time::timeout(Duration::from_secs(1), self.roles(lookout)).await {
+            if let Ok(Some(roles)) = tokio::time::timeout(Duration::from_secs(1), self.current_roles(leader_watcher)).await {
                 return roles;
             }
-            assert!(began.elapsed() < paced(DEADLINE), "the group is still not whole");
-            tokio::time::sleep(paced(Duration::from_millis(30))).await;
+            assert!(started.elapsed() < scaled_for_java(DEADLINE), "the group is still not whole");
+            tokio::time::sleep(scaled_for_java(Duration::from_millis(30))).await;
         }
     }
 
     /// A Java slave may be given the address of the old master first. It waits for that one for good, and copies from it when it is back, outside of
     /// the set. So it is restarted unless it comes to the new master by itself.
-    pub async fn move_slave(&mut self, lookout: &Lookout, old: usize) -> Outcome<()> {
-        let (peer, master, began) = (Peer::new(), lookout.leader().await, Instant::now());
-        while began.elapsed() < SLAVE_PATIENCE {
+    pub async fn reattach_java_slave(&mut self, leader_watcher: &LeaderWatcher, old_master: usize) -> Outcome<()> {
+        let (peer, master, started) = (Peer::new(), leader_watcher.leader().await, Instant::now());
+        while started.elapsed() < SLAVE_RECONNECT_TIMEOUT {
             if peer
-                .ha_status(&lookout.addresses[master])
+                .ha_status(&leader_watcher.addresses[master])
                 .await
                 .is_ok_and(|status| !status.ha_connection_info.is_empty())
             {
@@ -108,63 +108,63 @@ impl Group {
             }
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
-        let slave = (0..BROKERS).find(|slave| ![old, master].contains(slave)).ok_or("no slave")?;
+        let slave = (0..BROKERS).find(|slave| ![old_master, master].contains(slave)).ok_or("no slave")?;
         self.members[slave].kill()?;
-        tokio::task::block_in_place(|| self.run(slave))
+        tokio::task::block_in_place(|| self.start_process(slave))
     }
 
-    async fn roles(&self, lookout: &Lookout) -> Option<(usize, usize)> {
-        let ask = async |address: &str, code| {
+    async fn current_roles(&self, leader_watcher: &LeaderWatcher) -> Option<(usize, usize)> {
+        let query = async |address: &str, code| {
             let peer = Peer::new();
-            let answer =
+            let response =
                 peer.call(address, Command { code, body: br#"["g"]"#.to_vec().into(), ..Command::default() }).await;
             peer.hang_up(address);
-            answer.ok()
+            response.ok()
         };
         let process_at = |address: &str| self.members.iter().position(|member| member.address[0] == address);
-        lookout.hears_all().then_some(())?;
+        leader_watcher.all_reachable_with_one_leader().then_some(())?;
         let mut leaders = Vec::new();
         for controller in &self.members[BROKERS..] {
-            let answer = ask(&controller.address[0], request::CONTROLLER_GET_METADATA_INFO).await?;
-            leaders.push(process_at(ControllerMetadata::decode(&answer.ext).ok()?.leader_address?)?);
+            let response = query(&controller.address[0], request::CONTROLLER_GET_METADATA_INFO).await?;
+            leaders.push(process_at(ControllerMetadata::decode(&response.ext).ok()?.leader_address?)?);
         }
         leaders.dedup();
         let [leader] = leaders[..] else { return None };
-        let answer = ask(&self.members[leader].address[0], request::CONTROLLER_GET_SYNC_STATE_DATA).await?;
+        let response = query(&self.members[leader].address[0], request::CONTROLLER_GET_SYNC_STATE_DATA).await?;
         let group =
-            json::from_java::<BrokerReplicasInfo>(&answer.body.to_bytes()).ok()?.replicas_info_table.remove("g")?;
+            json::from_java::<BrokerReplicasInfo>(&response.body.to_bytes()).ok()?.replicas_info_table.remove("g")?;
         let master = process_at(&group.master_address?)?;
         let in_sync = group.in_sync_replicas.iter().filter(|replica| replica.alive).count();
-        (in_sync == BROKERS && lookout.leader().await == master).then_some((master, leader))
+        (in_sync == BROKERS && leader_watcher.leader().await == master).then_some((master, leader))
     }
 
     /// Our logs become equal, and everything stops in order. Java leaves what it has cut away in its files.
-    pub async fn end(mut self) -> Outcome<()> {
-        if self.java.is_none() {
+    pub async fn finish(mut self) -> Outcome<()> {
+        if self.java_class_path.is_none() {
             for other in &self.members[1..BROKERS] {
-                member::logs_become_equal(&self.members[0], other).await;
+                member::wait_for_equal_logs(&self.members[0], other).await;
             }
             self.members.iter_mut().try_for_each(Member::stop)?;
         }
-        self.names.stop()
+        self.name_server.stop()
     }
 }
 
-fn broker(store: &Path, Place { ip, .. }: Place, namesrv: &str, controllers: &[String]) -> String {
+fn broker_config(store: &Path, NetworkHost { ip, .. }: NetworkHost, namesrv: &str, controllers: &[String]) -> String {
     format!(
         "brokerName=g\nbrokerId=-1\nbrokerRole=SLAVE\nlistenPort={PORT}\nbrokerIP1={ip}\nbrokerIP2={ip}\nnamesrvAddr={namesrv}\n\
          storePathRootDir={}\nmappedFileSizeCommitLog=2097152\nenableControllerMode=true\ncontrollerAddr={}\n\
          allAckInSyncStateSet=true\ncontrollerHeartBeatTimeoutMills=2000\n{}",
         store.display(),
         controllers.join(";"),
-        member::KEPT,
+        member::NO_FORCED_CLEANUP,
     )
 }
 
-fn controller(store: &Path, number: usize, controllers: &[String]) -> String {
-    let peers: Vec<String> = controllers.iter().enumerate().map(|(number, at)| format!("n{number}-{at}")).collect();
+fn controller_config(store: &Path, index: usize, controllers: &[String]) -> String {
+    let peers: Vec<String> = controllers.iter().enumerate().map(|(index, address)| format!("n{index}-{address}")).collect();
     format!(
-        "controllerDLegerGroup=controllers\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{number}\ncontrollerStorePath={}\n",
+        "controllerDLegerGroup=controllers\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{index}\ncontrollerStorePath={}\n",
         peers.join(";"),
         store.display(),
     )

@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 use tokio::task::block_in_place;
 
-use crate::cluster::dledger::clients::{Clients, Lookout};
+use crate::cluster::dledger::clients::{Clients, LeaderWatcher};
 use crate::cluster::dledger::history::History;
-use crate::cluster::dledger::{judge, plan, show};
-use crate::cluster::network::{Host, Network, Way};
-use crate::draws::Draws;
+use crate::cluster::dledger::{assert_history_clean, plan, report_history};
+use crate::cluster::network::{Host, Network, LinkCondition};
+use crate::draws::SeededRng;
 use crate::support::{DEADLINE, Outcome};
 use crate::world;
 use group::{Group, PROCESSES};
 
 #[derive(Clone, Copy, Debug)]
-enum Harm {
+enum FaultKind {
     Killed,
     /// SIGTERM.
     Stopped,
@@ -34,100 +34,100 @@ enum Harm {
     /// From everybody, as if its host were gone.
     Isolated,
     /// Nothing it sends reaches brokers or Controllers; clients still reach it.
-    Unheard,
+    OutboundBlocked,
     /// Nothing they send reaches it.
-    Deaf,
+    InboundBlocked,
 }
 
 /// Its name, what is done to the master, and whether to the leader of the Controllers too.
-type Fault = (&'static str, Harm, bool);
+type Fault = (&'static str, FaultKind, bool);
 
 #[test]
 fn processes() -> Outcome<()> {
     let faults = [
-        ("master-kill", Harm::Killed, false),
-        ("master-and-controller-kill", Harm::Killed, true),
-        ("master-stop", Harm::Stopped, false),
-        ("master-suspend", Harm::Suspended, false),
+        ("master-kill", FaultKind::Killed, false),
+        ("master-and-controller-kill", FaultKind::Killed, true),
+        ("master-stop", FaultKind::Stopped, false),
+        ("master-suspend", FaultKind::Suspended, false),
     ];
-    world::of_its_own("faults::cluster::controlled::processes", || faults_under_load(&faults))
+    world::run_isolated("faults::cluster::controlled::processes", || faults_under_load(&faults))
 }
 
 #[test]
 fn network() -> Outcome<()> {
     let faults = [
-        ("master-isolation", Harm::Isolated, false),
-        ("master-unheard", Harm::Unheard, false),
-        ("master-deaf", Harm::Deaf, false),
-        ("master-and-controller-isolation", Harm::Isolated, true),
+        ("master-isolation", FaultKind::Isolated, false),
+        ("master-unheard", FaultKind::OutboundBlocked, false),
+        ("master-deaf", FaultKind::InboundBlocked, false),
+        ("master-and-controller-isolation", FaultKind::Isolated, true),
     ];
-    world::of_its_own("faults::cluster::controlled::network", || faults_under_load(&faults))
+    world::run_isolated("faults::cluster::controlled::network", || faults_under_load(&faults))
 }
 
-fn faults_under_load(kinds: &[Fault]) -> Outcome<()> {
+fn faults_under_load(fault_types: &[Fault]) -> Outcome<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
-        let mut draws = Draws::from_environment();
-        let plan = plan(kinds, |fault| fault.0, 3, &mut draws)?;
-        let network = Network::create(draws.next(), PROCESSES)?;
+        let mut rng = SeededRng::from_environment();
+        let plan = plan(fault_types, |fault| fault.0, 3, &mut rng)?;
+        let network = Network::create(rng.next(), PROCESSES)?;
         let mut group = block_in_place(|| Group::start(&network))?;
-        let folder = tempfile::tempdir()?;
-        let kept = std::env::var_os("FAULTS_HISTORY").map(PathBuf::from);
-        let history = Arc::new(History::create(kept.as_deref().unwrap_or(folder.path()), kinds[0].0)?);
-        let lookout = Lookout::start(group.addresses());
-        let clients = Clients::start(&lookout, &history, &mut draws);
-        for (name, harm, hits_controller) in plan {
-            history.accepts(draws.between(1, 200)).await;
-            let (master, controller) = group.is_whole(&lookout).await;
+        let dir = tempfile::tempdir()?;
+        let history_dir = std::env::var_os("FAULTS_HISTORY").map(PathBuf::from);
+        let history = Arc::new(History::create(history_dir.as_deref().unwrap_or(dir.path()), fault_types[0].0)?);
+        let leader_watcher = LeaderWatcher::start(group.addresses());
+        let clients = Clients::start(&leader_watcher, &history, &mut rng);
+        for (name, kind, hits_controller) in plan {
+            history.wait_for_accepted(rng.between(1, 200)).await;
+            let (master, controller) = group.wait_until_healthy(&leader_watcher).await;
             let victims = if hits_controller { vec![controller, master] } else { vec![master] };
-            let begun = history.fault(name, "start");
-            block_in_place(|| victims.iter().try_for_each(|victim| inflict(harm, *victim, &mut group, &network)))?;
-            let elected = tokio::time::timeout(DEADLINE, lookout.another_than(master)).await;
+            let started_at = history.record_fault(name, "start");
+            block_in_place(|| victims.iter().try_for_each(|victim| inject(kind, *victim, &mut group, &network)))?;
+            let elected = tokio::time::timeout(DEADLINE, leader_watcher.wait_for_leader_change(master)).await;
             assert!(elected.is_ok(), "{name}: nobody is master but n{master}");
-            history.accepts_after(begun).await;
-            history.accepts(draws.between(20, 100)).await;
+            history.wait_for_accepted_after(started_at).await;
+            history.wait_for_accepted(rng.between(20, 100)).await;
             if group.is_java() {
-                group.move_slave(&lookout, master).await?;
+                group.reattach_java_slave(&leader_watcher, master).await?;
             }
-            block_in_place(|| victims.iter().try_for_each(|victim| undo(harm, *victim, &mut group, &network)))?;
-            println!("{name} of n{master}, for {} ms", history.fault(name, "end") - begun);
+            block_in_place(|| victims.iter().try_for_each(|victim| undo(kind, *victim, &mut group, &network)))?;
+            println!("{name} of n{master}, for {} ms", history.record_fault(name, "end") - started_at);
         }
-        history.accepts(1).await;
-        group.is_whole(&lookout).await;
-        let read_again = clients.finish().await;
+        history.wait_for_accepted(1).await;
+        group.wait_until_healthy(&leader_watcher).await;
+        let reread_result = clients.finish().await;
         if group.is_java() {
-            println!("read again: {read_again:?}");
-            show(&history)?;
+            println!("read again: {reread_result:?}");
+            report_history(&history)?;
         } else {
-            read_again?;
-            judge(&history)?;
+            reread_result?;
+            assert_history_clean(&history)?;
         }
-        group.end().await
+        group.finish().await
     })
 }
 
-fn inflict(harm: Harm, victim: usize, group: &mut Group, network: &Network) -> Outcome<()> {
-    let (first, outwards, inwards) = match harm {
-        Harm::Killed => return group.members[victim].kill(),
-        Harm::Stopped if group.is_java() => return group.members[victim].stop_java(),
-        Harm::Stopped => return group.members[victim].stop(),
-        Harm::Suspended => return group.members[victim].pause(),
-        Harm::Isolated => (Host::TEST, Way::CUT, Way::CUT),
-        Harm::Unheard => (Group::host(0), Way::CUT, Way::default()),
-        Harm::Deaf => (Group::host(0), Way::default(), Way::CUT),
+fn inject(kind: FaultKind, victim: usize, group: &mut Group, network: &Network) -> Outcome<()> {
+    let (first_host, outbound, inbound) = match kind {
+        FaultKind::Killed => return group.members[victim].kill(),
+        FaultKind::Stopped if group.is_java() => return group.members[victim].stop_java(),
+        FaultKind::Stopped => return group.members[victim].stop(),
+        FaultKind::Suspended => return group.members[victim].pause(),
+        FaultKind::Isolated => (Host::TEST, LinkCondition::BLOCKED, LinkCondition::BLOCKED),
+        FaultKind::OutboundBlocked => (Group::host(0), LinkCondition::BLOCKED, LinkCondition::default()),
+        FaultKind::InboundBlocked => (Group::host(0), LinkCondition::default(), LinkCondition::BLOCKED),
     };
-    for other in (first.0..=PROCESSES).map(Host) {
-        network.set(Group::host(victim), other, outwards);
-        network.set(other, Group::host(victim), inwards);
+    for other in (first_host.0..=PROCESSES).map(Host) {
+        network.set_link(Group::host(victim), other, outbound);
+        network.set_link(other, Group::host(victim), inbound);
     }
     Ok(())
 }
 
-fn undo(harm: Harm, victim: usize, group: &mut Group, network: &Network) -> Outcome<()> {
-    match harm {
-        Harm::Killed | Harm::Stopped => group.run(victim)?,
-        Harm::Suspended => group.members[victim].go_on()?,
-        Harm::Isolated | Harm::Unheard | Harm::Deaf => _ = network.heal(),
+fn undo(kind: FaultKind, victim: usize, group: &mut Group, network: &Network) -> Outcome<()> {
+    match kind {
+        FaultKind::Killed | FaultKind::Stopped => group.start_process(victim)?,
+        FaultKind::Suspended => group.members[victim].resume()?,
+        FaultKind::Isolated | FaultKind::OutboundBlocked | FaultKind::InboundBlocked => _ = network.heal(),
     }
     Ok(())
 }

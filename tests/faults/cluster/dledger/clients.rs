@@ -9,92 +9,92 @@ use mqcontainer::remoting::CallError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::history::{Answer, History};
-use crate::draws::Draws;
+use super::history::{SendOutcome, History};
+use crate::draws::SeededRng;
 use crate::support::{DEADLINE, Outcome, Peer, Refused};
 
 /// Each has a topic, and sends its messages one after the other.
 const PRODUCERS: usize = 8;
 
 /// From an answer to the next message, and from one look at a member or a queue to the next.
-const REST: Duration = Duration::from_millis(15);
-const LOOK: Duration = Duration::from_millis(3);
+const SEND_INTERVAL: Duration = Duration::from_millis(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Java: `sendMsgTimeout`.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member that does not answer within that time is asked anew.
-const GLANCE: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Java's brokers are asked a tenth as often: six JVMs on a small machine have enough to do, and their pauses are seconds.
-pub fn paced(pause: Duration) -> Duration {
+pub fn scaled_for_java(duration: Duration) -> Duration {
     static IS_JAVA: LazyLock<bool> = LazyLock::new(|| std::env::var_os("FAULTS_JAVA").is_some());
-    if *IS_JAVA { 10 * pause } else { pause }
+    if *IS_JAVA { 10 * duration } else { duration }
 }
 
 /// What the members say of themselves.
 #[derive(Clone, Debug)]
-struct Claims {
+struct LeaderClaims {
     /// Whether each answered when it was asked last.
-    heard: Vec<bool>,
+    reachable: Vec<bool>,
     /// Who says that it leads, and the how manieth claim that was.
-    since: Vec<Option<usize>>,
-    claims: usize,
+    claim_order: Vec<Option<usize>>,
+    claim_count: usize,
 }
 
-impl Claims {
+impl LeaderClaims {
     /// One that was cut off does not know of its successor yet: the youngest claim counts.
     fn leader(&self) -> Option<usize> {
-        let claims = self.since.iter().enumerate().filter(|(_, since)| since.is_some());
-        claims.max_by_key(|(_, since)| **since).map(|(member, _)| member)
+        let claims = self.claim_order.iter().enumerate().filter(|(_, claim_order)| claim_order.is_some());
+        claims.max_by_key(|(_, claim_order)| **claim_order).map(|(member, _)| member)
     }
 
     /// Returns whether that is news.
-    fn note(&mut self, member: usize, answer: Option<bool>) -> bool {
-        let before = (self.heard[member], self.since[member]);
-        self.heard[member] = answer.is_some();
-        match answer {
-            Some(true) if self.since[member].is_none() => {
-                self.claims += 1;
-                self.since[member] = Some(self.claims);
+    fn record(&mut self, member: usize, is_leader: Option<bool>) -> bool {
+        let before = (self.reachable[member], self.claim_order[member]);
+        self.reachable[member] = is_leader.is_some();
+        match is_leader {
+            Some(true) if self.claim_order[member].is_none() => {
+                self.claim_count += 1;
+                self.claim_order[member] = Some(self.claim_count);
             }
-            Some(false) => self.since[member] = None,
+            Some(false) => self.claim_order[member] = None,
             // Whoever is silent may lead still.
             Some(true) | None => {}
         }
-        before != (self.heard[member], self.since[member])
+        before != (self.reachable[member], self.claim_order[member])
     }
 }
 
 /// Asks every member all the time whether it leads.
 #[derive(Clone)]
-pub struct Lookout {
+pub struct LeaderWatcher {
     pub addresses: Arc<[String]>,
-    claims: watch::Sender<Claims>,
+    claims: watch::Sender<LeaderClaims>,
 }
 
-impl Lookout {
+impl LeaderWatcher {
     /// It goes on until the runtime ends.
-    pub fn start(addresses: Vec<String>) -> Lookout {
+    pub fn start(addresses: Vec<String>) -> LeaderWatcher {
         let count = addresses.len();
-        let claims = watch::Sender::new(Claims { heard: vec![false; count], since: vec![None; count], claims: 0 });
-        let lookout = Lookout { addresses: addresses.into(), claims };
+        let claims = watch::Sender::new(LeaderClaims { reachable: vec![false; count], claim_order: vec![None; count], claim_count: 0 });
+        let leader_watcher = LeaderWatcher { addresses: addresses.into(), claims };
         for member in 0..count {
-            tokio::spawn(lookout.clone().look_at(member));
+            tokio::spawn(leader_watcher.clone().poll_member(member));
         }
-        lookout
+        leader_watcher
     }
 
-    async fn look_at(self, member: usize) {
+    async fn poll_member(self, member: usize) {
         let (peer, address) = (Peer::new(), &self.addresses[member]);
         loop {
-            let answer = tokio::time::timeout(paced(GLANCE), peer.ha_status(address)).await.ok().and_then(Result::ok);
-            if answer.is_none() {
+            let response = tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), peer.ha_status(address)).await.ok().and_then(Result::ok);
+            if response.is_none() {
                 peer.hang_up(address);
             }
-            let leads = answer.map(|status| status.master);
-            self.claims.send_if_modified(|claims| claims.note(member, leads));
-            tokio::time::sleep(paced(LOOK)).await;
+            let is_leader = response.map(|status| status.master);
+            self.claims.send_if_modified(|claims| claims.record(member, is_leader));
+            tokio::time::sleep(scaled_for_java(POLL_INTERVAL)).await;
         }
     }
 
@@ -106,16 +106,16 @@ impl Lookout {
     }
 
     /// Waits until somebody else leads.
-    pub async fn another_than(&self, leader: usize) {
+    pub async fn wait_for_leader_change(&self, leader: usize) {
         let mut claims = self.claims.subscribe();
-        let is_another = |claims: &Claims| claims.leader().is_some_and(|other| other != leader);
-        drop(claims.wait_for(is_another).await);
+        let has_changed = |claims: &LeaderClaims| claims.leader().is_some_and(|other| other != leader);
+        drop(claims.wait_for(has_changed).await);
     }
 
     /// Whether all members answer, and one of them leads.
-    pub fn hears_all(&self) -> bool {
+    pub fn all_reachable_with_one_leader(&self) -> bool {
         let claims = self.claims.borrow();
-        claims.heard.iter().all(|heard| *heard) && claims.since.iter().flatten().count() == 1
+        claims.reachable.iter().all(|reachable| *reachable) && claims.claim_order.iter().flatten().count() == 1
     }
 }
 
@@ -123,53 +123,53 @@ impl Lookout {
 pub struct Clients {
     producers: Vec<JoinHandle<i64>>,
     consumer: JoinHandle<Consumer>,
-    stops: Arc<AtomicBool>,
-    lookout: Lookout,
+    stop_flag: Arc<AtomicBool>,
+    leader_watcher: LeaderWatcher,
 }
 
 impl Clients {
-    pub fn start(lookout: &Lookout, history: &Arc<History>, draws: &mut Draws) -> Clients {
-        let (stops, values) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let producer = |number: usize| {
+    pub fn start(leader_watcher: &LeaderWatcher, history: &Arc<History>, rng: &mut SeededRng) -> Clients {
+        let (stop_flag, next_value) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let producer = |index: usize| {
             let producer = Producer {
-                number,
-                key: key(number),
+                index,
+                key: sharding_key(index),
                 peer: Peer::new(),
-                lookout: lookout.clone(),
+                leader_watcher: leader_watcher.clone(),
                 history: Arc::clone(history),
-                values: Arc::clone(&values),
-                draws: Draws::from_seed(draws.next()),
+                next_value: Arc::clone(&next_value),
+                rng: SeededRng::from_seed(rng.next()),
             };
-            tokio::spawn(producer.run(Arc::clone(&stops)))
+            tokio::spawn(producer.run(Arc::clone(&stop_flag)))
         };
         let producers = (0..PRODUCERS).map(producer).collect();
         let consumer = Consumer {
             peer: Peer::new(),
-            lookout: lookout.clone(),
+            leader_watcher: leader_watcher.clone(),
             history: Some(Arc::clone(history)),
-            read: vec![Vec::new(); PRODUCERS],
+            received: vec![Vec::new(); PRODUCERS],
         };
-        let consumer = tokio::spawn(consumer.run(Arc::clone(&stops)));
-        Clients { producers, consumer, stops, lookout: lookout.clone() }
+        let consumer = tokio::spawn(consumer.run(Arc::clone(&stop_flag)));
+        Clients { producers, consumer, stop_flag, leader_watcher: leader_watcher.clone() }
     }
 
     /// Producers end when their last message is accepted, the consumer when it has all that was. Then everything is read once more: what a
     /// consumer has seen stays.
     pub async fn finish(self) -> Outcome<()> {
-        self.stops.store(true, Ordering::Relaxed);
-        let mut ends = Vec::new();
+        self.stop_flag.store(true, Ordering::Relaxed);
+        let mut last_offsets = Vec::new();
         for producer in self.producers {
-            ends.push(producer.await?);
+            last_offsets.push(producer.await?);
         }
         let mut consumer = self.consumer.await?;
-        consumer.reach(&ends).await;
-        let read = vec![Vec::new(); PRODUCERS];
-        let mut again = Consumer { peer: Peer::new(), lookout: self.lookout, history: None, read };
-        again.reach(&ends).await;
-        for (number, (first, second)) in consumer.read.iter().zip(&again.read).enumerate() {
-            let both = first.len().min(second.len());
-            if first[..both] != second[..both] {
-                return Err(format!("{}: other messages than before", topic(number)).into());
+        consumer.read_up_to(&last_offsets).await;
+        let received = vec![Vec::new(); PRODUCERS];
+        let mut verifier = Consumer { peer: Peer::new(), leader_watcher: self.leader_watcher, history: None, received };
+        verifier.read_up_to(&last_offsets).await;
+        for (index, (first, second)) in consumer.received.iter().zip(&verifier.received).enumerate() {
+            let common_len = first.len().min(second.len());
+            if first[..common_len] != second[..common_len] {
+                return Err(format!("{}: other messages than before", topic(index)).into());
             }
         }
         Ok(())
@@ -177,7 +177,7 @@ impl Clients {
 }
 
 /// OpenChaos looks for the order of these.
-fn key(producer: usize) -> String {
+fn sharding_key(producer: usize) -> String {
     format!("shardingKey{producer}")
 }
 
@@ -185,105 +185,105 @@ fn topic(producer: usize) -> String {
     format!("chaos-{producer}")
 }
 
-fn now() -> i64 {
+fn now_millis() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
 }
 
 struct Producer {
-    number: usize,
+    index: usize,
     key: String,
     peer: Peer,
-    lookout: Lookout,
+    leader_watcher: LeaderWatcher,
     history: Arc<History>,
     /// The next value of all producers.
-    values: Arc<AtomicUsize>,
-    draws: Draws,
+    next_value: Arc<AtomicUsize>,
+    rng: SeededRng,
 }
 
 impl Producer {
     /// Returns the place of its last message.
-    async fn run(mut self, stops: Arc<AtomicBool>) -> i64 {
-        let mut last = -1;
-        while !stops.load(Ordering::Relaxed) {
-            let value = self.values.fetch_add(1, Ordering::Relaxed);
-            let padding = if self.draws.between(0, 9) == 0 { self.draws.between(1_000, 9_000) } else { 100 };
-            last = loop {
+    async fn run(mut self, stop_flag: Arc<AtomicBool>) -> i64 {
+        let mut last_offset = -1;
+        while !stop_flag.load(Ordering::Relaxed) {
+            let value = self.next_value.fetch_add(1, Ordering::Relaxed);
+            let padding = if self.rng.between(0, 9) == 0 { self.rng.between(1_000, 9_000) } else { 100 };
+            last_offset = loop {
                 match self.send(value, padding).await {
                     Some(offset) => break offset.0,
-                    None => tokio::time::sleep(paced(LOOK)).await,
+                    None => tokio::time::sleep(scaled_for_java(POLL_INTERVAL)).await,
                 }
             };
-            tokio::time::sleep(paced(REST)).await;
+            tokio::time::sleep(scaled_for_java(SEND_INTERVAL)).await;
         }
-        last
+        last_offset
     }
 
     /// One try. Whoever hears that another one leads waits no more.
     async fn send(&self, value: usize, padding: usize) -> Option<QueueOffset> {
-        let leader = self.lookout.leader().await;
-        let address = &self.lookout.addresses[leader];
-        let begun = self.history.asked(self.number, value, &self.key);
-        let body = format!("{value} {begun} {}", "x".repeat(padding));
-        let topic = topic(self.number);
+        let leader = self.leader_watcher.leader().await;
+        let address = &self.leader_watcher.addresses[leader];
+        let started_at = self.history.record_request(self.index, value, &self.key);
+        let body = format!("{value} {started_at} {}", "x".repeat(padding));
+        let topic = topic(self.index);
         let sent = tokio::select! {
             sent = self.peer.send(address, &topic, &body) => sent,
-            () = self.lookout.another_than(leader) => Err("another one leads".into()),
-            () = tokio::time::sleep(PATIENCE) => Err("no answer".into()),
+            () = self.leader_watcher.wait_for_leader_change(leader) => Err("another one leads".into()),
+            () = tokio::time::sleep(SEND_TIMEOUT) => Err("no answer".into()),
         };
-        let told = match &sent {
-            Ok(_) => (Answer::Success, "SEND_OK".to_owned()),
-            Err(error) => (of_failed(error.as_ref()), error.to_string()),
+        let outcome = match &sent {
+            Ok(_) => (SendOutcome::Success, "SEND_OK".to_owned()),
+            Err(error) => (outcome_from_error(error.as_ref()), error.to_string()),
         };
         if sent.is_err() {
             self.peer.hang_up(address);
         }
-        self.history.sent(self.number, value, &self.key, begun, (told.0, &told.1));
+        self.history.record_outcome(self.index, value, &self.key, started_at, (outcome.0, &outcome.1));
         sent.ok()
     }
 }
 
 /// Without a connection nothing has left; a member that refuses may have stored the message and lost the lead since.
-fn of_failed(error: &(dyn std::error::Error + 'static)) -> Answer {
+fn outcome_from_error(error: &(dyn std::error::Error + 'static)) -> SendOutcome {
     match error.downcast_ref() {
-        Some(CallError::Connect { .. }) => Answer::Failure,
-        _ => Answer::Unknown,
+        Some(CallError::Connect { .. }) => SendOutcome::Failure,
+        _ => SendOutcome::Unknown,
     }
 }
 
 struct Consumer {
     peer: Peer,
-    lookout: Lookout,
+    leader_watcher: LeaderWatcher,
     history: Option<Arc<History>>,
     /// All values, by topic.
-    read: Vec<Vec<String>>,
+    received: Vec<Vec<String>>,
 }
 
 impl Consumer {
-    async fn run(mut self, stops: Arc<AtomicBool>) -> Consumer {
-        while !stops.load(Ordering::Relaxed) {
-            self.look().await;
-            tokio::time::sleep(paced(LOOK)).await;
+    async fn run(mut self, stop_flag: Arc<AtomicBool>) -> Consumer {
+        while !stop_flag.load(Ordering::Relaxed) {
+            self.poll().await;
+            tokio::time::sleep(scaled_for_java(POLL_INTERVAL)).await;
         }
         self
     }
 
     /// Reads until it has the messages at these places.
-    async fn reach(&mut self, ends: &[i64]) {
+    async fn read_up_to(&mut self, last_offsets: &[i64]) {
         let reading = async {
-            while self.read.iter().zip(ends).any(|(read, end)| read.len() as i64 <= *end) {
-                self.look().await;
-                tokio::time::sleep(paced(LOOK)).await;
+            while self.received.iter().zip(last_offsets).any(|(received, end)| received.len() as i64 <= *end) {
+                self.poll().await;
+                tokio::time::sleep(scaled_for_java(POLL_INTERVAL)).await;
             }
         };
-        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "queues end before what was accepted: {ends:?}");
+        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "queues end before what was accepted: {last_offsets:?}");
     }
 
     /// What is new in each topic, at whoever leads.
-    async fn look(&mut self) {
-        let address = &self.lookout.addresses[self.lookout.leader().await];
-        for number in 0..self.read.len() {
-            let from = QueueOffset(self.read[number].len() as i64);
-            let pulled = tokio::time::timeout(paced(GLANCE), self.peer.pull(address, &topic(number), from)).await;
+    async fn poll(&mut self) {
+        let address = &self.leader_watcher.addresses[self.leader_watcher.leader().await];
+        for index in 0..self.received.len() {
+            let from = QueueOffset(self.received[index].len() as i64);
+            let pulled = tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), self.peer.pull(address, &topic(index), from)).await;
             let bodies = match pulled {
                 Ok(Ok(bodies)) => bodies,
                 // A topic that nobody has sent to yet, a member that is behind.
@@ -291,12 +291,12 @@ impl Consumer {
                 Ok(Err(_)) | Err(_) => return self.peer.hang_up(address),
             };
             for body in bodies {
-                let mut words = body.split(' ');
-                let (value, sent) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+                let mut fields = body.split(' ');
+                let (value, sent_at) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
                 if let Some(history) = &self.history {
-                    history.received(PRODUCERS, value, &key(number), sent.parse().unwrap_or_else(|_| now()));
+                    history.record_received(PRODUCERS, value, &sharding_key(index), sent_at.parse().unwrap_or_else(|_| now_millis()));
                 }
-                self.read[number].push(value.to_owned());
+                self.received[index].push(value.to_owned());
             }
         }
     }

@@ -6,31 +6,31 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::clients::Lookout;
-use crate::cluster::member::{self, Member, Place};
+use super::clients::LeaderWatcher;
+use crate::cluster::member::{self, Member, NetworkHost};
 use crate::cluster::network::{Host, Network};
 use crate::support::{self, Outcome, Peer, broker_table, free_port, until};
 
 pub const MEMBERS: usize = 3;
 
 /// A follower that is no more behind than this takes part in every commit.
-const NEAR_BYTES: i64 = 256 << 10;
+const MAX_LAG_BYTES: i64 = 256 << 10;
 
 /// Where a member is.
-struct Seat {
-    place: Place,
+struct MemberSpec {
+    host: NetworkHost,
     /// For clients; the members speak to each other one above.
     port: u16,
     /// Of its metrics.
-    page: u16,
-    folder: PathBuf,
+    metrics_port: u16,
+    dir: PathBuf,
 }
 
 pub struct Group {
     pub members: Vec<Member>,
-    seats: Vec<Seat>,
-    names: Member,
-    _folder: TempDir,
+    specs: Vec<MemberSpec>,
+    name_server: Member,
+    _dir: TempDir,
 }
 
 impl Group {
@@ -41,33 +41,33 @@ impl Group {
 
     /// Starts all. `prepare` is given the folder of each member before.
     pub fn start(network: &Network, prepare: impl Fn(&Path) -> Outcome<()>) -> Outcome<Group> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path();
-        let seat = |member: usize| {
-            let (place, folder) = (network.place(Group::host(member)), path.join(format!("n{member}")));
-            Seat { place, port: free_port(), page: free_port(), folder }
+        let dir = tempfile::tempdir()?;
+        let path = dir.path();
+        let spec = |member: usize| {
+            let (host, dir) = (network.network_host(Group::host(member)), path.join(format!("n{member}")));
+            MemberSpec { host, port: free_port(), metrics_port: free_port(), dir }
         };
-        let seats: Vec<Seat> = (0..MEMBERS).map(seat).collect();
-        let (place, port) = (network.place(Host::TEST), free_port());
-        let namesrv = format!("{}:{port}", place.ip);
-        let kv = path.join("kvConfig.json");
-        let text = format!("[namesrv]\nlistenPort = {port}\nkvConfigPath = \"{}\"\n", kv.display());
-        let mut names = Member::new(path, "names", &(container(place, &namesrv) + &text), (place, port))?;
-        names.start()?;
+        let specs: Vec<MemberSpec> = (0..MEMBERS).map(spec).collect();
+        let (host, port) = (network.network_host(Host::TEST), free_port());
+        let namesrv = format!("{}:{port}", host.ip);
+        let kv_config = path.join("kvConfig.json");
+        let text = format!("[namesrv]\nlistenPort = {port}\nkvConfigPath = \"{}\"\n", kv_config.display());
+        let mut name_server = Member::new(path, "names", &(container_config(host, &namesrv) + &text), (host, port))?;
+        name_server.start()?;
         let mut members = Vec::new();
-        for (number, Seat { place, port, folder, .. }) in seats.iter().enumerate() {
-            std::fs::create_dir(folder)?;
-            prepare(folder)?;
-            let text = container(*place, &namesrv) + &broker(&seats, number);
-            members.push(Member::new(path, &format!("n{number}"), &text, (*place, *port))?);
+        for (index, MemberSpec { host, port, dir, .. }) in specs.iter().enumerate() {
+            std::fs::create_dir(dir)?;
+            prepare(dir)?;
+            let text = container_config(*host, &namesrv) + &broker_config(&specs, index);
+            members.push(Member::new(path, &format!("n{index}"), &text, (*host, *port))?);
         }
         start_together(&mut members)?;
-        Ok(Group { members, seats, names, _folder: folder })
+        Ok(Group { members, specs, name_server, _dir: dir })
     }
 
     /// Where a member has its files.
-    pub fn folder(&self, member: usize) -> &Path {
-        &self.seats[member].folder
+    pub fn dir(&self, member: usize) -> &Path {
+        &self.specs[member].dir
     }
 
     pub fn addresses(&self) -> Vec<String> {
@@ -75,29 +75,29 @@ impl Group {
     }
 
     /// Waits until nothing is left of a fault: one leads, the others have its log, and all containers speak to each other. Says who leads.
-    pub async fn is_whole(&self, lookout: &Lookout) -> usize {
+    pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> usize {
         let peer = Peer::new();
         until("the group is whole", || async {
-            let whole = async {
-                let status = peer.ha_status(&lookout.addresses[lookout.leader().await]).await?;
-                let near = status.ha_connection_info.iter().filter(|link| link.diff < NEAR_BYTES).count();
+            let is_healthy = async {
+                let status = peer.ha_status(&leader_watcher.addresses[leader_watcher.leader().await]).await?;
+                let caught_up = status.ha_connection_info.iter().filter(|link| link.diff < MAX_LAG_BYTES).count();
                 let mut streams = 0;
-                for Seat { place, page, .. } in &self.seats {
-                    let (_, metrics) = support::get(SocketAddr::from((place.ip, *page)), "/metrics").await?;
+                for MemberSpec { host, metrics_port, .. } in &self.specs {
+                    let (_, metrics) = support::get(SocketAddr::from((host.ip, *metrics_port)), "/metrics").await?;
                     streams += usize::from(metrics.contains("mqcontainer_members_streams 2"));
                 }
-                Outcome::Ok(lookout.hears_all() && (near, streams) == (MEMBERS - 1, MEMBERS))
+                Outcome::Ok(leader_watcher.all_reachable_with_one_leader() && (caught_up, streams) == (MEMBERS - 1, MEMBERS))
             };
-            matches!(tokio::time::timeout(Duration::from_secs(1), whole).await, Ok(Ok(true)))
+            matches!(tokio::time::timeout(Duration::from_secs(1), is_healthy).await, Ok(Ok(true)))
         })
         .await;
-        lookout.leader().await
+        leader_watcher.leader().await
     }
 
     /// Waits until all logs are the same, byte for byte.
-    pub async fn logs_become_equal(&self) {
+    pub async fn wait_for_equal_logs(&self) {
         for other in &self.members[1..] {
-            member::logs_become_equal(&self.members[0], other).await;
+            member::wait_for_equal_logs(&self.members[0], other).await;
         }
     }
 
@@ -106,28 +106,28 @@ impl Group {
         for member in &mut self.members {
             member.stop()?;
         }
-        self.names.stop()
+        self.name_server.stop()
     }
 }
 
-fn container(place: Place, namesrv: &str) -> String {
-    let (port, ip) = (free_port(), place.ip);
+fn container_config(host: NetworkHost, namesrv: &str) -> String {
+    let (port, ip) = (free_port(), host.ip);
     format!("[container]\nlistenPort = {port}\nbindAddress = \"{ip}\"\nnamesrvAddr = \"{namesrv}\"\n")
 }
 
-fn broker(seats: &[Seat], member: usize) -> String {
-    let peer = |(number, seat): (usize, &Seat)| format!("n{number}-{}:{}", seat.place.ip, seat.port + 1);
-    let peers: Vec<String> = seats.iter().enumerate().map(peer).collect();
-    let Seat { place, port, page, folder } = &seats[member];
+fn broker_config(specs: &[MemberSpec], member: usize) -> String {
+    let peer = |(index, spec): (usize, &MemberSpec)| format!("n{index}-{}:{}", spec.host.ip, spec.port + 1);
+    let peers: Vec<String> = specs.iter().enumerate().map(peer).collect();
+    let MemberSpec { host, port, metrics_port, dir } = &specs[member];
     format!(
-        "[http]\nlisten = \"{ip}:{page}\"\n{}enableDLegerCommitLog = true\ndLegerPeers = \"{}\"\n\
+        "[http]\nlisten = \"{ip}:{metrics_port}\"\n{}enableDLegerCommitLog = true\ndLegerPeers = \"{}\"\n\
          dLegerSelfId = \"n{member}\"\nbrokerIP1 = \"{ip}\"\nbrokerIP2 = \"{ip}\"\nstorePathRootDir = \"{}\"\n\
          flushDiskType = \"SYNC_FLUSH\"\nmappedFileSizeCommitLog = \"2MiB\"\n{}",
         broker_table("g", *port),
         peers.join(";"),
-        folder.display(),
-        member::KEPT,
-        ip = place.ip,
+        dir.display(),
+        member::NO_FORCED_CLEANUP,
+        ip = host.ip,
     )
 }
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Tabs between the fields, times in milliseconds. A try is an operation: a message that is sent again has the same value again. `SUCCESS` is SEND_OK
-//! and nothing less, `FAILURE` means that nothing left the client, `UNKNOWN` all the rest.
+//! and nothing less, `FAILURE` means that nothing left the client, `UNKNOWN_CODE` all the rest.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -22,7 +22,7 @@ use crate::support::{DEADLINE, Outcome};
 
 /// What became of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SendOutcome {
     Success,
     Failure,
     Unknown,
@@ -30,36 +30,36 @@ pub enum Answer {
 
 /// A line as its readers need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line<'a> {
+pub enum HistoryLine<'a> {
     /// A message is to be sent.
-    Asked { value: &'a str },
+    SendRequested { value: &'a str },
     /// What became of it.
-    Sent { value: &'a str, key: &'a str, answer: Answer, at: i64 },
+    SendCompleted { value: &'a str, key: &'a str, outcome: SendOutcome, at: i64 },
     /// A consumer has it.
     Received { value: &'a str, key: &'a str },
     /// Something is done to the group, or undone.
-    Fault { name: &'a str, begins: bool, at: i64 },
+    Fault { name: &'a str, is_start: bool, at: i64 },
 }
 
-impl<'a> Line<'a> {
+impl<'a> HistoryLine<'a> {
     /// `None` for a line that is not of this format.
-    pub fn parse(line: &'a str) -> Option<Line<'a>> {
+    pub fn parse(line: &'a str) -> Option<HistoryLine<'a>> {
         let fields: Vec<&str> = line.split('\t').collect();
         match fields[..] {
             ["fault", name, phase @ ("start" | "end"), at] => {
-                Some(Line::Fault { name, begins: phase == "start", at: at.parse().ok()? })
+                Some(HistoryLine::Fault { name, is_start: phase == "start", at: at.parse().ok()? })
             }
-            [_, "enqueue", "REQUEST", value, _, _, _] => Some(Line::Asked { value }),
-            [_, "enqueue", "RESPONSE", answer, value, key, at, _, _, _] => {
-                let answer = match answer {
-                    "SUCCESS" => Answer::Success,
-                    "FAILURE" => Answer::Failure,
-                    "UNKNOWN" => Answer::Unknown,
+            [_, "enqueue", "REQUEST", value, _, _, _] => Some(HistoryLine::SendRequested { value }),
+            [_, "enqueue", "RESPONSE", outcome, value, key, at, _, _, _] => {
+                let outcome = match outcome {
+                    "SUCCESS" => SendOutcome::Success,
+                    "FAILURE" => SendOutcome::Failure,
+                    "UNKNOWN" => SendOutcome::Unknown,
                     _ => return None,
                 };
-                Some(Line::Sent { value, key, answer, at: at.parse().ok()? })
+                Some(HistoryLine::SendCompleted { value, key, outcome, at: at.parse().ok()? })
             }
-            [_, "dequeue", "RESPONSE", "SUCCESS", value, key, _, _, _, _] => Some(Line::Received { value, key }),
+            [_, "dequeue", "RESPONSE", "SUCCESS", value, key, _, _, _, _] => Some(HistoryLine::Received { value, key }),
             _ => None,
         }
     }
@@ -67,78 +67,78 @@ impl<'a> Line<'a> {
 
 /// Sends that were accepted so far.
 #[derive(Clone, Copy, Debug, Default)]
-struct Accepted {
+struct AcceptedSends {
     count: usize,
     /// When the youngest of them began.
-    begun: i64,
+    latest_start: i64,
 }
 
 /// A history that is being written.
 pub struct History {
     file: Mutex<BufWriter<File>>,
     path: PathBuf,
-    accepted: watch::Sender<Accepted>,
+    accepted: watch::Sender<AcceptedSends>,
 }
 
 impl History {
     /// A new file in `folder`, named as OpenChaos names its own.
-    pub fn create(folder: &Path, name: &str) -> Outcome<History> {
+    pub fn create(dir: &Path, name: &str) -> Outcome<History> {
         let date = chrono::Local::now().format("%Y-%m-%d-%H-%M-%S");
-        let path = folder.join(format!("{date}-{name}-chaos-history-file"));
+        let path = dir.join(format!("{date}-{name}-chaos-history-file"));
         let file = Mutex::new(BufWriter::new(File::create_new(&path)?));
-        Ok(History { file, path, accepted: watch::Sender::new(Accepted::default()) })
+        Ok(History { file, path, accepted: watch::Sender::new(AcceptedSends::default()) })
     }
 
     /// A message is about to be sent; returns when.
-    pub fn asked(&self, client: usize, value: usize, key: &str) -> i64 {
+    pub fn record_request(&self, client: usize, value: usize, key: &str) -> i64 {
         self.write(|at| format!("{client}\tenqueue\tREQUEST\t{value}\t{key}\t{at}\tnull"))
     }
 
     /// What became of it.
-    pub fn sent(&self, client: usize, value: usize, key: &str, begun: i64, (answer, reason): (Answer, &str)) {
-        let result = match answer {
-            Answer::Success => "SUCCESS",
-            Answer::Failure => "FAILURE",
-            Answer::Unknown => "UNKNOWN",
+    pub fn record_outcome(&self, client: usize, value: usize, key: &str, started_at: i64, (outcome, reason): (SendOutcome, &str)) {
+        let result = match outcome {
+            SendOutcome::Success => "SUCCESS",
+            SendOutcome::Failure => "FAILURE",
+            SendOutcome::Unknown => "UNKNOWN",
         };
         let reason = reason.replace(['\t', '\n'], " ");
         self.write(|at| {
-            format!("{client}\tenqueue\tRESPONSE\t{result}\t{value}\t{key}\t{at}\t{}\t{reason}\t0", at - begun)
+            format!("{client}\tenqueue\tRESPONSE\t{result}\t{value}\t{key}\t{at}\t{}\t{reason}\t0", at - started_at)
         });
-        if answer == Answer::Success {
+        if outcome == SendOutcome::Success {
             self.accepted.send_modify(|accepted| {
-                *accepted = Accepted { count: accepted.count + 1, begun: accepted.begun.max(begun) }
+                *accepted = AcceptedSends { count: accepted.count + 1, latest_start: accepted.latest_start.max(started_at) }
             });
         }
     }
 
     /// A consumer has a message that was sent at that time.
-    pub fn received(&self, client: usize, value: &str, key: &str, sent: i64) {
-        self.write(|at| format!("{client}\tdequeue\tRESPONSE\tSUCCESS\t{value}\t{key}\t{at}\t0\tnull\t{}", at - sent));
+    pub fn record_received(&self, client: usize, value: &str, key: &str, sent_at: i64) {
+        self.write(|at| format!("{client}\tdequeue\tRESPONSE\tSUCCESS\t{value}\t{key}\t{at}\t0\tnull\t{}", at - sent_at));
     }
 
     /// Something is done to the group, or undone; returns when.
-    pub fn fault(&self, name: &str, phase: &str) -> i64 {
+    pub fn record_fault(&self, name: &str, phase: &str) -> i64 {
         self.write(|at| format!("fault\t{name}\t{phase}\t{at}"))
     }
 
     /// Waits until so many more sends were accepted. Each has its own deadline: lost packets and slow syncs leave few a second.
-    pub async fn accepts(&self, more: usize) {
+    pub async fn wait_for_accepted(&self, more: usize) {
         let before = self.accepted.borrow().count;
         for wanted in before + 1..=before + more {
-            self.reaches(&format!("{wanted} accepted sends"), |accepted| accepted.count >= wanted).await;
+            self.wait_until(&format!("{wanted} accepted sends"), |accepted| accepted.count >= wanted).await;
         }
     }
 
     /// Waits until a send was accepted that began later than that.
-    pub async fn accepts_after(&self, time: i64) {
-        self.reaches("a send is accepted again", |accepted| accepted.begun > time).await;
+    pub async fn wait_for_accepted_after(&self, time: i64) {
+        self.wait_until("a send is accepted again", |accepted| accepted.latest_start > time).await;
     }
 
-    async fn reaches(&self, what: &str, enough: impl Fn(&Accepted) -> bool) {
+    async fn wait_until(&self, description: &str, condition: impl Fn(&AcceptedSends) -> bool) {
         let mut accepted = self.accepted.subscribe();
-        let reached = tokio::time::timeout(DEADLINE, accepted.wait_for(enough)).await;
-        assert!(reached.is_ok(), "still not: {what}");
+        let reached = tokio::time::timeout(DEADLINE, accepted.wait_for(condition)).await;
+        assert!(reached.is_ok(), "still not: {description}");
     }
 
     /// Everything is in the file, which is there.
@@ -157,24 +157,24 @@ impl History {
 }
 
 #[test]
-fn lines_are_read_as_they_were_written() -> Outcome<()> {
-    let folder = tempfile::tempdir()?;
-    let history = History::create(folder.path(), "test")?;
-    let begun = history.asked(3, 17, "shardingKey3");
-    history.sent(3, 17, "shardingKey3", begun, (Answer::Unknown, "no\tanswer"));
-    history.received(9, "17", "shardingKey3", begun);
-    let at = history.fault("leader-kill", "start");
+fn history_lines_round_trip() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let history = History::create(dir.path(), "test")?;
+    let started_at = history.record_request(3, 17, "shardingKey3");
+    history.record_outcome(3, 17, "shardingKey3", started_at, (SendOutcome::Unknown, "no\tanswer"));
+    history.record_received(9, "17", "shardingKey3", started_at);
+    let at = history.record_fault("leader-kill", "start");
     let text = std::fs::read_to_string(history.finish()?)?;
-    let lines: Vec<Option<Line>> = text.lines().map(Line::parse).collect();
+    let lines: Vec<Option<HistoryLine>> = text.lines().map(HistoryLine::parse).collect();
     let (value, key) = ("17", "shardingKey3");
-    assert_eq!(lines[0], Some(Line::Asked { value }));
+    assert_eq!(lines[0], Some(HistoryLine::SendRequested { value }));
     let is_sent =
-        |line| matches!(line, Some(Line::Sent { value: "17", answer: Answer::Unknown, at, .. }) if at >= begun);
+        |line| matches!(line, Some(HistoryLine::SendCompleted { value: "17", outcome: SendOutcome::Unknown, at, .. }) if at >= started_at);
     assert!(is_sent(lines[1]), "{text}");
     assert_eq!(
         lines[2..],
-        [Some(Line::Received { value, key }), Some(Line::Fault { name: "leader-kill", begins: true, at })]
+        [Some(HistoryLine::Received { value, key }), Some(HistoryLine::Fault { name: "leader-kill", is_start: true, at })]
     );
-    assert_eq!(Line::parse("3\tenqueue\tRESPONSE\tMAYBE\t17\tshardingKey3\t1\t1\tnull\t0"), None);
+    assert_eq!(HistoryLine::parse("3\tenqueue\tRESPONSE\tMAYBE\t17\tshardingKey3\t1\t1\tnull\t0"), None);
     Ok(())
 }

@@ -25,49 +25,49 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use tokio::task::block_in_place;
 
-use crate::cluster::network::{Host, Network, Way};
+use crate::cluster::network::{Host, Network, LinkCondition};
 use crate::disk;
-use crate::draws::Draws;
+use crate::draws::SeededRng;
 use crate::support::{DEADLINE, Outcome};
 use crate::world;
-use clients::{Clients, Lookout};
+use clients::{Clients, LeaderWatcher};
 use group::{Group, MEMBERS};
-use history::{History, Line};
+use history::{History, HistoryLine};
 use pauses::Pauses;
-use verdict::Verdict;
+use verdict::DeliveryReport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     LeaderKilled,
     FollowerKilled,
     /// SIGSTOP, and SIGCONT.
-    LeaderStopped,
+    LeaderSuspended,
     /// From the other members; clients and NameServer still reach it.
-    LeaderParted,
+    LeaderPartitioned,
     /// From everybody, as if its host were gone.
     LeaderIsolated,
     /// Nothing it sends reaches the other members.
-    LeaderUnheard,
+    LeaderOutboundBlocked,
     /// Nothing the other members send reaches it.
-    LeaderDeaf,
+    LeaderInboundBlocked,
     /// Between all members.
-    Loss,
+    PacketLoss,
     /// Between all members.
-    Delay,
+    PacketDelay,
     /// Somebody else fills the leader's.
     DiskFull,
 }
 
-const PROCESSES_AND_NETWORK: [Fault; 9] = [
+const PROCESS_AND_NETWORK_FAULTS: [Fault; 9] = [
     Fault::LeaderKilled,
     Fault::FollowerKilled,
-    Fault::LeaderStopped,
-    Fault::LeaderParted,
+    Fault::LeaderSuspended,
+    Fault::LeaderPartitioned,
     Fault::LeaderIsolated,
-    Fault::LeaderUnheard,
-    Fault::LeaderDeaf,
-    Fault::Loss,
-    Fault::Delay,
+    Fault::LeaderOutboundBlocked,
+    Fault::LeaderInboundBlocked,
+    Fault::PacketLoss,
+    Fault::PacketDelay,
 ];
 
 impl Fault {
@@ -76,129 +76,129 @@ impl Fault {
         match self {
             Fault::LeaderKilled => "leader-kill",
             Fault::FollowerKilled => "follower-kill",
-            Fault::LeaderStopped => "leader-suspend",
-            Fault::LeaderParted => "leader-partition",
+            Fault::LeaderSuspended => "leader-suspend",
+            Fault::LeaderPartitioned => "leader-partition",
             Fault::LeaderIsolated => "leader-isolation",
-            Fault::LeaderUnheard => "leader-unheard",
-            Fault::LeaderDeaf => "leader-deaf",
-            Fault::Loss => "loss",
-            Fault::Delay => "delay",
+            Fault::LeaderOutboundBlocked => "leader-unheard",
+            Fault::LeaderInboundBlocked => "leader-deaf",
+            Fault::PacketLoss => "loss",
+            Fault::PacketDelay => "delay",
             Fault::DiskFull => "leader-disk-full",
         }
     }
 
     /// Whether another one must lead.
-    fn unseats(self) -> bool {
-        !matches!(self, Fault::FollowerKilled | Fault::Loss | Fault::Delay)
+    fn forces_election(self) -> bool {
+        !matches!(self, Fault::FollowerKilled | Fault::PacketLoss | Fault::PacketDelay)
     }
 }
 
 #[test]
 fn processes_and_network() -> Outcome<()> {
-    world::of_its_own("faults::cluster::dledger::processes_and_network", || {
-        faults_under_load(&PROCESSES_AND_NETWORK, |_| Ok(()))
+    world::run_isolated("faults::cluster::dledger::processes_and_network", || {
+        faults_under_load(&PROCESS_AND_NETWORK_FAULTS, |_| Ok(()))
     })
 }
 
 #[test]
 fn full_disks() -> Outcome<()> {
-    world::of_its_own("faults::cluster::dledger::full_disks", || {
-        faults_under_load(&[Fault::DiskFull], |folder| disk::mount(folder, "512m"))
+    world::run_isolated("faults::cluster::dledger::full_disks", || {
+        faults_under_load(&[Fault::DiskFull], |dir| disk::mount(dir, "512m"))
     })
 }
 
 fn faults_under_load(kinds: &[Fault], prepare: impl Fn(&Path) -> Outcome<()>) -> Outcome<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
-        let mut draws = Draws::from_environment();
-        let plan = plan(kinds, Fault::name, 1, &mut draws)?;
-        let network = Network::create(draws.next(), MEMBERS)?;
+        let mut rng = SeededRng::from_environment();
+        let plan = plan(kinds, Fault::name, 1, &mut rng)?;
+        let network = Network::create(rng.next(), MEMBERS)?;
         let group = block_in_place(|| Group::start(&network, prepare))?;
-        let folder = tempfile::tempdir()?;
-        let kept = std::env::var_os("FAULTS_HISTORY").map(PathBuf::from);
-        let history = Arc::new(History::create(kept.as_deref().unwrap_or(folder.path()), "mqcontainer")?);
-        let lookout = Lookout::start(group.addresses());
-        let clients = Clients::start(&lookout, &history, &mut draws);
-        let mut scene = Scene { network, group, lookout, history, draws };
+        let dir = tempfile::tempdir()?;
+        let history_dir = std::env::var_os("FAULTS_HISTORY").map(PathBuf::from);
+        let history = Arc::new(History::create(history_dir.as_deref().unwrap_or(dir.path()), "mqcontainer")?);
+        let leader_watcher = LeaderWatcher::start(group.addresses());
+        let clients = Clients::start(&leader_watcher, &history, &mut rng);
+        let mut scenario = Scenario { network, group, leader_watcher, history, rng };
         for fault in plan {
-            scene.suffer(fault).await?;
+            scenario.run_fault(fault).await?;
         }
-        scene.end(clients).await
+        scenario.finish(clients).await
     })
 }
 
 /// As many of each kind as the environment wants, in an order of their own.
-pub fn plan<F: Copy>(kinds: &[F], name_of: fn(F) -> &'static str, usual: usize, draws: &mut Draws) -> Outcome<Vec<F>> {
-    let count = std::env::var("FAULTS").map_or(Ok(usual), |count| count.parse())?;
+pub fn plan<F: Copy>(kinds: &[F], name_of: fn(F) -> &'static str, default_count: usize, rng: &mut SeededRng) -> Outcome<Vec<F>> {
+    let count = std::env::var("FAULTS").map_or(Ok(default_count), |count| count.parse())?;
     let only = std::env::var("FAULTS_ONLY").unwrap_or_default();
     let is_wanted = |fault: &&F| only.is_empty() || only.split(',').any(|name| name == name_of(**fault));
     let mut plan: Vec<F> = kinds.iter().filter(is_wanted).flat_map(|fault| vec![*fault; count]).collect();
     for last in (1..plan.len()).rev() {
-        plan.swap(last, draws.between(0, last));
+        plan.swap(last, rng.between(0, last));
     }
     Ok(plan)
 }
 
-struct Scene {
+struct Scenario {
     network: Network,
     group: Group,
-    lookout: Lookout,
+    leader_watcher: LeaderWatcher,
     history: Arc<History>,
-    draws: Draws,
+    rng: SeededRng,
 }
 
-impl Scene {
-    async fn suffer(&mut self, fault: Fault) -> Outcome<()> {
-        let leader = self.group.is_whole(&self.lookout).await;
-        let follower = (leader + self.draws.between(1, MEMBERS - 1)) % MEMBERS;
-        self.history.accepts(self.draws.between(1, 100)).await;
-        let begun = self.history.fault(fault.name(), "start");
-        self.inflict(fault, leader, follower)?;
-        if fault.unseats() {
-            let elected = tokio::time::timeout(DEADLINE, self.lookout.another_than(leader)).await;
+impl Scenario {
+    async fn run_fault(&mut self, fault: Fault) -> Outcome<()> {
+        let leader = self.group.wait_until_healthy(&self.leader_watcher).await;
+        let follower = (leader + self.rng.between(1, MEMBERS - 1)) % MEMBERS;
+        self.history.wait_for_accepted(self.rng.between(1, 100)).await;
+        let started_at = self.history.record_fault(fault.name(), "start");
+        self.inject(fault, leader, follower)?;
+        if fault.forces_election() {
+            let elected = tokio::time::timeout(DEADLINE, self.leader_watcher.wait_for_leader_change(leader)).await;
             assert!(elected.is_ok(), "{fault:?}: nobody leads but n{leader}");
         }
-        self.history.accepts_after(begun).await;
+        self.history.wait_for_accepted_after(started_at).await;
         // So many that a way that loses one packet of twenty has lost some.
-        self.history.accepts(self.draws.between(100, 600)).await;
+        self.history.wait_for_accepted(self.rng.between(100, 600)).await;
         self.undo(fault, leader, follower)?;
-        let ended = self.history.fault(fault.name(), "end");
-        println!("{fault:?} of n{leader}, for {} ms", ended - begun);
+        let ended = self.history.record_fault(fault.name(), "end");
+        println!("{fault:?} of n{leader}, for {} ms", ended - started_at);
         Ok(())
     }
 
-    fn inflict(&mut self, fault: Fault, leader: usize, follower: usize) -> Outcome<()> {
-        let whole = Way::default();
+    fn inject(&mut self, fault: Fault, leader: usize, follower: usize) -> Outcome<()> {
+        let healthy = LinkCondition::default();
         match fault {
             Fault::LeaderKilled => self.group.members[leader].kill()?,
             Fault::FollowerKilled => self.group.members[follower].kill()?,
-            Fault::LeaderStopped => self.group.members[leader].pause()?,
-            Fault::LeaderParted => self.part(leader, Way::CUT, Way::CUT),
+            Fault::LeaderSuspended => self.group.members[leader].pause()?,
+            Fault::LeaderPartitioned => self.set_links(leader, LinkCondition::BLOCKED, LinkCondition::BLOCKED),
             Fault::LeaderIsolated => {
-                self.part(leader, Way::CUT, Way::CUT);
-                self.network.set(Host::TEST, Group::host(leader), Way::CUT);
-                self.network.set(Group::host(leader), Host::TEST, Way::CUT);
+                self.set_links(leader, LinkCondition::BLOCKED, LinkCondition::BLOCKED);
+                self.network.set_link(Host::TEST, Group::host(leader), LinkCondition::BLOCKED);
+                self.network.set_link(Group::host(leader), Host::TEST, LinkCondition::BLOCKED);
             }
-            Fault::LeaderUnheard => self.part(leader, Way::CUT, whole),
-            Fault::LeaderDeaf => self.part(leader, whole, Way::CUT),
-            Fault::Loss => {
-                let way = Way { loss: self.draws.between(5, 20), ..whole };
-                (0..MEMBERS).for_each(|member| self.part(member, way, way));
+            Fault::LeaderOutboundBlocked => self.set_links(leader, LinkCondition::BLOCKED, healthy),
+            Fault::LeaderInboundBlocked => self.set_links(leader, healthy, LinkCondition::BLOCKED),
+            Fault::PacketLoss => {
+                let condition = LinkCondition { loss_percent: self.rng.between(5, 20), ..healthy };
+                (0..MEMBERS).for_each(|member| self.set_links(member, condition, condition));
             }
-            Fault::Delay => {
-                let way = Way { delay: (10, self.draws.between(20, 80)), ..whole };
-                (0..MEMBERS).for_each(|member| self.part(member, way, way));
+            Fault::PacketDelay => {
+                let condition = LinkCondition { delay_millis: (10, self.rng.between(20, 80)), ..healthy };
+                (0..MEMBERS).for_each(|member| self.set_links(member, condition, condition));
             }
-            Fault::DiskFull => fill(self.group.folder(leader))?,
+            Fault::DiskFull => fill_disk(self.group.dir(leader))?,
         }
         Ok(())
     }
 
     /// Changes the ways from a member to the others, and back.
-    fn part(&self, member: usize, to_others: Way, from_others: Way) {
+    fn set_links(&self, member: usize, to_others: LinkCondition, from_others: LinkCondition) {
         for other in (0..MEMBERS).filter(|other| *other != member) {
-            self.network.set(Group::host(member), Group::host(other), to_others);
-            self.network.set(Group::host(other), Group::host(member), from_others);
+            self.network.set_link(Group::host(member), Group::host(other), to_others);
+            self.network.set_link(Group::host(other), Group::host(member), from_others);
         }
     }
 
@@ -206,41 +206,41 @@ impl Scene {
         match fault {
             Fault::LeaderKilled => block_in_place(|| self.group.members[leader].start())?,
             Fault::FollowerKilled => block_in_place(|| self.group.members[follower].start())?,
-            Fault::LeaderStopped => self.group.members[leader].go_on()?,
-            Fault::DiskFull => std::fs::remove_file(self.group.folder(leader).join(FILLER))?,
+            Fault::LeaderSuspended => self.group.members[leader].resume()?,
+            Fault::DiskFull => std::fs::remove_file(self.group.dir(leader).join(FILLER_FILE))?,
             _ => assert!(self.network.heal() > 0, "{fault:?} harmed no packet"),
         }
         Ok(())
     }
 
-    async fn end(self, clients: Clients) -> Outcome<()> {
-        self.group.is_whole(&self.lookout).await;
+    async fn finish(self, clients: Clients) -> Outcome<()> {
+        self.group.wait_until_healthy(&self.leader_watcher).await;
         clients.finish().await?;
-        self.group.logs_become_equal().await;
-        judge(&self.history)?;
+        self.group.wait_for_equal_logs().await;
+        assert_history_clean(&self.history)?;
         self.group.stop()
     }
 }
 
 /// Shows the pauses of a history that has ended, in which every promise must have been kept.
-pub fn judge(history: &History) -> Outcome<()> {
-    show(history)?.must_be_clean();
+pub fn assert_history_clean(history: &History) -> Outcome<()> {
+    report_history(history)?.assert_clean();
     Ok(())
 }
 
 /// The same whatever was lost.
-pub fn show(history: &History) -> Outcome<Verdict> {
+pub fn report_history(history: &History) -> Outcome<DeliveryReport> {
     let path = history.finish()?;
     let lines = BufReader::new(File::open(path)?).lines().collect::<Result<Vec<String>, _>>()?;
-    let lines = || lines.iter().filter_map(|line| Line::parse(line));
-    let verdict = Verdict::of(lines());
-    println!("{}\n{verdict:?}\n\n{}\n\n{}", path.display(), circumstances(), Pauses::of(lines()));
-    assert!(verdict.accepted > 0, "nothing was accepted");
-    Ok(verdict)
+    let lines = || lines.iter().filter_map(|line| HistoryLine::parse(line));
+    let report = DeliveryReport::from_history(lines());
+    println!("{}\n{report:?}\n\n{}\n\n{}", path.display(), describe_environment(), Pauses::from_history(lines()));
+    assert!(report.accepted > 0, "nothing was accepted");
+    Ok(report)
 }
 
 /// What a table of times must be read with.
-fn circumstances() -> String {
+fn describe_environment() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let processors = read("/proc/cpuinfo");
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or_default();
@@ -257,10 +257,10 @@ fn circumstances() -> String {
 }
 
 /// A file that takes what is left of a disk.
-const FILLER: &str = "filler";
+const FILLER_FILE: &str = "filler";
 
-fn fill(folder: &Path) -> Outcome<()> {
-    let filler = File::create(folder.join(FILLER))?;
+fn fill_disk(dir: &Path) -> Outcome<()> {
+    let filler = File::create(dir.join(FILLER_FILE))?;
     let mut end = 0;
     for step in [1 << 20, 4 << 10] {
         while rustix::fs::fallocate(&filler, FallocateFlags::empty(), end, step).is_ok() {

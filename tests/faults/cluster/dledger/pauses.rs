@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result};
 
-use super::history::{Answer, Line};
+use super::history::{SendOutcome, HistoryLine};
 
 /// Longest times without an accepted send, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,19 +19,19 @@ pub struct Pause {
 pub struct Pauses(BTreeMap<String, Vec<Pause>>);
 
 /// A fault that is being read.
-struct Open {
+struct CurrentFault {
     name: String,
-    begun: i64,
-    ended: Option<i64>,
+    started_at: i64,
+    ended_at: Option<i64>,
     pause: Pause,
 }
 
-impl Open {
+impl CurrentFault {
     /// Nothing was accepted between these two times. A pause that began while the fault was there is its own.
-    fn nothing(&mut self, from: i64, to: i64) {
-        let from = from.max(self.begun);
-        let longest = match self.ended {
-            Some(ended) if ended <= from => &mut self.pause.after,
+    fn record_gap(&mut self, from: i64, to: i64) {
+        let from = from.max(self.started_at);
+        let longest = match self.ended_at {
+            Some(ended_at) if ended_at <= from => &mut self.pause.after,
             _ => &mut self.pause.during,
         };
         *longest = (*longest).max(to - from);
@@ -40,42 +40,42 @@ impl Open {
 
 impl Pauses {
     /// Reads a history from its begin to its end.
-    pub fn of<'a>(lines: impl Iterator<Item = Line<'a>>) -> Pauses {
-        let (mut pauses, mut open, mut last) = (Pauses::default(), None::<Open>, 0);
+    pub fn from_history<'a>(lines: impl Iterator<Item = HistoryLine<'a>>) -> Pauses {
+        let (mut pauses, mut current, mut last_accepted) = (Pauses::default(), None::<CurrentFault>, 0);
         for line in lines {
             match line {
-                Line::Sent { answer: Answer::Success, at, .. } => {
-                    if let Some(open) = &mut open {
-                        open.nothing(last, at);
+                HistoryLine::SendCompleted { outcome: SendOutcome::Success, at, .. } => {
+                    if let Some(current) = &mut current {
+                        current.record_gap(last_accepted, at);
                     }
-                    last = at;
+                    last_accepted = at;
                 }
-                Line::Fault { name, begins: true, at } => {
-                    pauses.close(open.take());
-                    open = Some(Open { name: name.to_owned(), begun: at, ended: None, pause: Pause::default() });
+                HistoryLine::Fault { name, is_start: true, at } => {
+                    pauses.finish_fault(current.take());
+                    current = Some(CurrentFault { name: name.to_owned(), started_at: at, ended_at: None, pause: Pause::default() });
                 }
-                Line::Fault { begins: false, at, .. } => {
-                    if let Some(open) = &mut open {
-                        open.ended = Some(at);
+                HistoryLine::Fault { is_start: false, at, .. } => {
+                    if let Some(current) = &mut current {
+                        current.ended_at = Some(at);
                     }
                 }
-                Line::Asked { .. } | Line::Sent { .. } | Line::Received { .. } => {}
+                HistoryLine::SendRequested { .. } | HistoryLine::SendCompleted { .. } | HistoryLine::Received { .. } => {}
             }
         }
-        pauses.close(open);
+        pauses.finish_fault(current);
         pauses
     }
 
-    fn close(&mut self, open: Option<Open>) {
-        if let Some(Open { name, pause, .. }) = open {
+    fn finish_fault(&mut self, current: Option<CurrentFault>) {
+        if let Some(CurrentFault { name, pause, .. }) = current {
             self.0.entry(name).or_default().push(pause);
         }
     }
 }
 
 /// Milliseconds of a block of the drawing.
-const BLOCK: i64 = 250;
-const BLOCKS: usize = 16;
+const BUCKET_MILLIS: i64 = 250;
+const BUCKETS: usize = 16;
 
 /// A table in Markdown. The drawing has a block for each quarter of a second up to four; the last one has everything above, too.
 impl Display for Pauses {
@@ -86,27 +86,27 @@ impl Display for Pauses {
             let mut during: Vec<i64> = pauses.iter().map(|pause| pause.during).collect();
             during.sort_unstable();
             let after = pauses.iter().map(|pause| pause.after).max().unwrap_or_default();
-            let [p50, p90, p99, longest] = [50, 90, 99, 100].map(|part| percentile(&during, part));
-            let (count, drawing) = (during.len(), drawing(&during));
-            writeln!(formatter, "| {name} | {count} | {p50} | {p90} | {p99} | {longest} | `{drawing}` | {after} |")?;
+            let [p50, p90, p99, longest] = [50, 90, 99, 100].map(|percent| percentile(&during, percent));
+            let (count, histogram) = (during.len(), histogram(&during));
+            writeln!(formatter, "| {name} | {count} | {p50} | {p90} | {p99} | {longest} | `{histogram}` | {after} |")?;
         }
         Ok(())
     }
 }
 
 /// The nearest rank: of fifty values the 99th percentile is the greatest.
-fn percentile(sorted: &[i64], part: usize) -> i64 {
-    let rank = (sorted.len() * part).div_ceil(100).max(1);
+fn percentile(sorted: &[i64], percent: usize) -> i64 {
+    let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()
 }
 
-fn drawing(values: &[i64]) -> String {
-    let mut counts = [0; BLOCKS];
+fn histogram(values: &[i64]) -> String {
+    let mut counts = [0; BUCKETS];
     for value in values {
-        counts[usize::try_from(value / BLOCK).unwrap_or_default().min(BLOCKS - 1)] += 1;
+        counts[usize::try_from(value / BUCKET_MILLIS).unwrap_or_default().min(BUCKETS - 1)] += 1;
     }
-    let most = counts.iter().copied().max().unwrap_or_default().max(1);
-    let block = |count: usize| ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'][(count * 8).div_ceil(most)];
+    let max_count = counts.iter().copied().max().unwrap_or_default().max(1);
+    let block = |count: usize| ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'][(count * 8).div_ceil(max_count)];
     counts.into_iter().map(block).collect()
 }
 
@@ -114,18 +114,18 @@ fn drawing(values: &[i64]) -> String {
 mod tests {
     use super::*;
 
-    fn accepted(at: i64) -> Line<'static> {
-        Line::Sent { value: "1", key: "k", answer: Answer::Success, at }
+    fn accepted(at: i64) -> HistoryLine<'static> {
+        HistoryLine::SendCompleted { value: "1", key: "k", outcome: SendOutcome::Success, at }
     }
 
-    fn fault(begins: bool, at: i64) -> Line<'static> {
-        Line::Fault { name: "leader-kill", begins, at }
+    fn fault(is_start: bool, at: i64) -> HistoryLine<'static> {
+        HistoryLine::Fault { name: "leader-kill", is_start, at }
     }
 
     #[test]
-    fn a_pause_belongs_to_the_fault_in_which_it_began() {
-        let check = |lines: &[Line<'static>], during: i64, after: i64| {
-            let pauses = Pauses::of(lines.iter().copied());
+    fn pause_is_attributed_to_the_fault_during_which_it_started() {
+        let check = |lines: &[HistoryLine<'static>], during: i64, after: i64| {
+            let pauses = Pauses::from_history(lines.iter().copied());
             assert_eq!(pauses.0["leader-kill"], [Pause { during, after }], "{lines:?}");
         };
         let (begin, end) = (fault(true, 1_000), fault(false, 3_000));
@@ -136,12 +136,12 @@ mod tests {
             1_500,
             400,
         );
-        let refused = Line::Sent { value: "1", key: "k", answer: Answer::Unknown, at: 1_100 };
+        let refused = HistoryLine::SendCompleted { value: "1", key: "k", outcome: SendOutcome::Unknown, at: 1_100 };
         check(&[begin, refused, accepted(1_300)], 300, 0);
     }
 
     #[test]
-    fn the_table_shows_ranks() {
+    fn table_shows_percentiles() {
         let pause = |during| Pause { during, after: during / 10 };
         let pauses =
             Pauses(BTreeMap::from([("leader-kill".to_owned(), (1..=100).rev().map(|at| pause(at * 10)).collect())]));

@@ -3,81 +3,81 @@
 use std::collections::BTreeMap;
 use std::collections::hash_map::{Entry, HashMap};
 
-use super::history::{Answer, Line};
+use super::history::{SendOutcome, HistoryLine};
 
 /// The sum of a history. `lost`, `doubled`, `disordered` and `invented` must be empty.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct DeliveryReport {
     pub accepted: usize,
     pub received: usize,
     /// Received more than once, as often as its producer did not know and sent it again: at least once is what a send promises.
-    pub repeated: usize,
+    pub redelivered: usize,
     /// Accepted, and no consumer ever had it.
     pub lost: Vec<String>,
     /// Received more often than it can have been stored.
-    pub doubled: Vec<String>,
+    pub duplicated: Vec<String>,
     /// Accepted after another one of its key, and received before that.
-    pub disordered: Vec<String>,
+    pub out_of_order: Vec<String>,
     /// Received, and never sent.
-    pub invented: Vec<String>,
+    pub never_sent: Vec<String>,
 }
 
 /// What is known of a value.
 #[derive(Default)]
-struct Message {
+struct MessageHistory {
     key: String,
     /// Tries that may have stored it.
-    stored_max: usize,
+    max_copies: usize,
     /// Its place among all that were accepted.
-    accepted: Option<usize>,
+    accept_order: Option<usize>,
     /// Its first place among all that were received.
-    received: Option<usize>,
-    copies: usize,
+    receive_order: Option<usize>,
+    deliveries: usize,
 }
 
-impl Verdict {
+impl DeliveryReport {
     /// Reads a history from its begin to its end.
-    pub fn of<'a>(lines: impl Iterator<Item = Line<'a>>) -> Verdict {
-        let mut verdict = Verdict::default();
-        let mut messages: HashMap<String, Message> = HashMap::new();
+    pub fn from_history<'a>(lines: impl Iterator<Item = HistoryLine<'a>>) -> DeliveryReport {
+        let mut report = DeliveryReport::default();
+        let mut messages: HashMap<String, MessageHistory> = HashMap::new();
         for line in lines {
             match line {
-                Line::Asked { value } => drop(messages.entry(value.to_owned()).or_default()),
-                Line::Sent { value, key, answer, .. } => {
+                HistoryLine::SendRequested { value } => drop(messages.entry(value.to_owned()).or_default()),
+                HistoryLine::SendCompleted { value, key, outcome, .. } => {
                     let message = messages.entry(value.to_owned()).or_default();
                     key.clone_into(&mut message.key);
-                    message.stored_max += usize::from(answer != Answer::Failure);
-                    if answer == Answer::Success {
-                        verdict.accepted += 1;
-                        message.accepted.get_or_insert(verdict.accepted);
+                    message.max_copies += usize::from(outcome != SendOutcome::Failure);
+                    if outcome == SendOutcome::Success {
+                        report.accepted += 1;
+                        message.accept_order.get_or_insert(report.accepted);
                     }
                 }
-                Line::Received { value, .. } => {
-                    verdict.received += 1;
+                HistoryLine::Received { value, .. } => {
+                    report.received += 1;
                     match messages.entry(value.to_owned()) {
                         Entry::Occupied(mut message) => {
-                            message.get_mut().copies += 1;
-                            message.get_mut().received.get_or_insert(verdict.received);
+                            message.get_mut().deliveries += 1;
+                            message.get_mut().receive_order.get_or_insert(report.received);
                         }
-                        Entry::Vacant(_) => verdict.invented.push(value.to_owned()),
+                        Entry::Vacant(_) => report.never_sent.push(value.to_owned()),
                     }
                 }
-                Line::Fault { .. } => {}
+                HistoryLine::Fault { .. } => {}
             }
         }
-        verdict.judge(messages);
-        verdict
+        report.classify(messages);
+        report
     }
 
-    fn judge(&mut self, messages: HashMap<String, Message>) {
+    fn classify(&mut self, messages: HashMap<String, MessageHistory>) {
         let mut order: BTreeMap<(&str, usize), (&String, Option<usize>)> = BTreeMap::new();
         for (value, message) in &messages {
-            match message.copies {
-                copies if copies > message.stored_max => self.doubled.push(value.clone()),
-                copies => self.repeated += copies.saturating_sub(1),
+            match message.deliveries {
+                deliveries if deliveries > message.max_copies => self.duplicated.push(value.clone()),
+                deliveries => self.redelivered += deliveries.saturating_sub(1),
             }
-            if let Some(accepted) = message.accepted {
-                order.insert((&message.key, accepted), (value, message.received));
+            if let Some(accepted) = message.accept_order {
+                order.insert((&message.key, accepted), (value, message.receive_order));
             }
         }
         let (mut last_key, mut last) = ("", 0);
@@ -87,16 +87,16 @@ impl Verdict {
             }
             match received {
                 None => self.lost.push(value.clone()),
-                Some(received) if received < last => self.disordered.push(value.clone()),
+                Some(received) if received < last => self.out_of_order.push(value.clone()),
                 Some(received) => last = received,
             }
         }
     }
 
     /// Panics unless every promise was kept.
-    pub fn must_be_clean(&self) {
-        let broken = [&self.lost, &self.doubled, &self.disordered, &self.invented];
-        assert!(broken.iter().all(|values| values.is_empty()), "{self:#?}");
+    pub fn assert_clean(&self) {
+        let violations = [&self.lost, &self.duplicated, &self.out_of_order, &self.never_sent];
+        assert!(violations.iter().all(|values| values.is_empty()), "{self:#?}");
     }
 }
 
@@ -104,47 +104,47 @@ impl Verdict {
 mod tests {
     use super::*;
 
-    fn sent(value: &str, answer: Answer) -> [Line<'_>; 2] {
-        [Line::Asked { value }, Line::Sent { value, key: "k", answer, at: 0 }]
+    fn sent(value: &str, outcome: SendOutcome) -> [HistoryLine<'_>; 2] {
+        [HistoryLine::SendRequested { value }, HistoryLine::SendCompleted { value, key: "k", outcome, at: 0 }]
     }
 
-    fn received(value: &str) -> Line<'_> {
-        Line::Received { value, key: "k" }
+    fn received(value: &str) -> HistoryLine<'_> {
+        HistoryLine::Received { value, key: "k" }
     }
 
     /// 1, 2 and 3 are accepted, 2 at the second try; then these are received.
-    fn verdict(values: &[&str]) -> Verdict {
-        let tries = [("1", Answer::Success), ("2", Answer::Unknown), ("2", Answer::Success), ("3", Answer::Success)];
-        let sent = tries.into_iter().flat_map(|(value, answer)| sent(value, answer));
-        Verdict::of(sent.chain(values.iter().map(|value| received(value))))
+    fn report(values: &[&str]) -> DeliveryReport {
+        let attempts = [("1", SendOutcome::Success), ("2", SendOutcome::Unknown), ("2", SendOutcome::Success), ("3", SendOutcome::Success)];
+        let sent = attempts.into_iter().flat_map(|(value, outcome)| sent(value, outcome));
+        DeliveryReport::from_history(sent.chain(values.iter().map(|value| received(value))))
     }
 
     #[test]
-    fn at_least_once_and_in_order_is_what_was_promised() {
-        let clean = Verdict { accepted: 3, received: 3, ..Verdict::default() };
-        assert_eq!(verdict(&["1", "2", "3"]), clean);
-        let repeated = Verdict { received: 4, repeated: 1, ..clean };
-        assert_eq!(verdict(&["1", "2", "2", "3"]), repeated);
-        assert_eq!(verdict(&["1", "2", "3", "2"]), repeated, "an old try that was stored late");
+    fn ordered_at_least_once_delivery_is_clean() {
+        let clean = DeliveryReport { accepted: 3, received: 3, ..DeliveryReport::default() };
+        assert_eq!(report(&["1", "2", "3"]), clean);
+        let redelivered = DeliveryReport { received: 4, redelivered: 1, ..clean };
+        assert_eq!(report(&["1", "2", "2", "3"]), redelivered);
+        assert_eq!(report(&["1", "2", "3", "2"]), redelivered, "an old try that was stored late");
     }
 
     #[test]
-    fn broken_promises_are_found() {
-        let check = |values: &[&str], broken: fn(&Verdict) -> &Vec<String>, expected: &str| {
-            let verdict = verdict(values);
-            assert_eq!(broken(&verdict), &[expected], "{values:?}: {verdict:?}");
+    fn violations_are_detected() {
+        let check = |values: &[&str], violations: fn(&DeliveryReport) -> &Vec<String>, expected: &str| {
+            let report = report(values);
+            assert_eq!(violations(&report), &[expected], "{values:?}: {report:?}");
         };
-        check(&["1", "3"], |verdict| &verdict.lost, "2");
-        check(&["1", "2", "3", "3"], |verdict| &verdict.doubled, "3");
-        check(&["1", "2", "2", "2", "3"], |verdict| &verdict.doubled, "2");
-        check(&["1", "3", "2"], |verdict| &verdict.disordered, "3");
-        check(&["1", "2", "3", "4"], |verdict| &verdict.invented, "4");
+        check(&["1", "3"], |report| &report.lost, "2");
+        check(&["1", "2", "3", "3"], |report| &report.duplicated, "3");
+        check(&["1", "2", "2", "2", "3"], |report| &report.duplicated, "2");
+        check(&["1", "3", "2"], |report| &report.out_of_order, "3");
+        check(&["1", "2", "3", "4"], |report| &report.never_sent, "4");
     }
 
     #[test]
-    fn what_never_left_its_client_must_not_arrive() {
-        let lines = sent("1", Answer::Failure).into_iter().chain([received("1")]);
-        assert_eq!(Verdict::of(lines).doubled, ["1"]);
-        assert_eq!(Verdict::of(sent("1", Answer::Unknown).into_iter()), Verdict::default(), "nobody knows");
+    fn failed_send_must_not_be_delivered() {
+        let lines = sent("1", SendOutcome::Failure).into_iter().chain([received("1")]);
+        assert_eq!(DeliveryReport::from_history(lines).duplicated, ["1"]);
+        assert_eq!(DeliveryReport::from_history(sent("1", SendOutcome::Unknown).into_iter()), DeliveryReport::default(), "nobody knows");
     }
 }

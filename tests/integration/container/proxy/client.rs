@@ -8,7 +8,7 @@ use mqcontainer::Container;
 use mqcontainer::env::{Clock, SystemClock};
 use mqcontainer::protocol::ids::Millis;
 use mqcontainer::proxy::api::{receive_message_response::Content, telemetry_command::Command, *};
-use mqcontainer::proxy::grpc::frames::{Frames, framed};
+use mqcontainer::proxy::grpc::frames::{FrameDecoder, encode_frame};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -31,10 +31,10 @@ pub struct Client {
 
 /// One call, which is cancelled when this is dropped.
 pub struct Call {
-    out: h2::SendStream<Bytes>,
-    head: ResponseFuture,
+    request_body: h2::SendStream<Bytes>,
+    pending_response: ResponseFuture,
     response: Option<http::Response<h2::RecvStream>>,
-    frames: Frames,
+    frames: FrameDecoder,
 }
 
 impl Client {
@@ -59,13 +59,13 @@ impl Client {
             .header("grpc-timeout", self.deadline)
             .header("x-mq-client-id", &self.id);
         let mut requests = timeout(DEADLINE, self.requests.clone().ready()).await.unwrap().unwrap();
-        let (head, out) = requests.send_request(head.body(()).unwrap(), false).unwrap();
-        Call { out, head, response: None, frames: Frames::default() }
+        let (head, request_body) = requests.send_request(head.body(()).unwrap(), false).unwrap();
+        Call { request_body, pending_response: head, response: None, frames: FrameDecoder::default() }
     }
 
     pub async fn start(&self, method: &str, request: &impl prost::Message) -> Call {
         let mut call = self.open(method).await;
-        call.write(framed(request), true);
+        call.write(encode_frame(request), true);
         call
     }
 
@@ -77,7 +77,7 @@ impl Client {
     }
 
     /// Every unary response has its status in the same field.
-    pub async fn code(&self, method: &str, request: &impl prost::Message) -> Code {
+    pub async fn call_for_code(&self, method: &str, request: &impl prost::Message) -> Code {
         self.call::<HeartbeatResponse>(method, request).await.status.unwrap().code()
     }
 
@@ -89,11 +89,11 @@ impl Client {
     }
 
     pub async fn receive(&self, request: &ReceiveMessageRequest) -> (Code, Vec<Message>) {
-        self.start("ReceiveMessage", request).await.received().await
+        self.start("ReceiveMessage", request).await.read_messages().await
     }
 
     /// Polls until a message comes.
-    pub async fn next(&self, request: &ReceiveMessageRequest) -> Message {
+    pub async fn next_message(&self, request: &ReceiveMessageRequest) -> Message {
         let polling = async {
             loop {
                 match self.receive(request).await {
@@ -107,21 +107,21 @@ impl Client {
 
     /// Whether no message comes for so long.
     pub async fn finds_nothing(&self, millis: i64) -> bool {
-        let request = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_millis(millis)), ..simple(HOUR) };
+        let request = ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
         self.receive(&request).await.0 == Code::MessageNotFound
     }
 
     pub async fn ack(&self, message: &Message) -> Code {
-        let mut request = ack(&[system(message).receipt_handle()]);
-        request.entries[0].lite_topic.clone_from(&system(message).lite_topic);
-        self.code("AckMessage", &request).await
+        let mut request = ack(&[system_properties(message).receipt_handle()]);
+        request.entries[0].lite_topic.clone_from(&system_properties(message).lite_topic);
+        self.call_for_code("AckMessage", &request).await
     }
 
     /// Opens the telemetry, and returns it with the settings that come back.
-    pub async fn introduce(&self, settings: Settings) -> (Call, Option<Settings>) {
+    pub async fn open_telemetry(&self, settings: Settings) -> (Call, Option<Settings>) {
         let mut telemetry = self.open("Telemetry").await;
-        telemetry.say(Command::Settings(settings));
-        let settings = telemetry.told().await.map(|told| match told {
+        telemetry.send_command(Command::Settings(settings));
+        let settings = telemetry.next_command().await.map(|command| match command {
             Command::Settings(settings) => settings,
             other => panic!("{other:?}"),
         });
@@ -138,17 +138,17 @@ impl Drop for Client {
 impl Call {
     /// Whether it arrives shows in the response.
     pub fn write(&mut self, bytes: Vec<u8>, is_last: bool) {
-        drop(self.out.send_data(bytes.into(), is_last));
+        drop(self.request_body.send_data(bytes.into(), is_last));
     }
 
-    pub fn say(&mut self, command: Command) {
-        self.write(framed(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(command) }), false);
+    pub fn send_command(&mut self, command: Command) {
+        self.write(encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(command) }), false);
     }
 
-    pub async fn told(&mut self) -> Option<Command> {
-        let told: TelemetryCommand = self.next().await?;
-        assert_eq!(told.status, Some(Code::Ok.into()));
-        told.command
+    pub async fn next_command(&mut self) -> Option<Command> {
+        let response: TelemetryCommand = self.next().await?;
+        assert_eq!(response.status, Some(Code::Ok.into()));
+        response.command
     }
 
     pub async fn next<R: prost::Message + Default>(&mut self) -> Option<R> {
@@ -157,9 +157,9 @@ impl Call {
                 return Some(R::decode(message).unwrap());
             }
             let body = self.response().await.body_mut();
-            let piece = timeout(DEADLINE, body.data()).await.unwrap()?.unwrap();
-            body.flow_control().release_capacity(piece.len()).unwrap();
-            self.frames.push(piece);
+            let chunk = timeout(DEADLINE, body.data()).await.unwrap()?.unwrap();
+            body.flow_control().release_capacity(chunk.len()).unwrap();
+            self.frames.push(chunk);
         }
     }
 
@@ -175,13 +175,13 @@ impl Call {
     }
 
     /// gRPC's own message for a call that has failed, still percent-encoded.
-    pub async fn failure(&mut self) -> String {
+    pub async fn error_message(&mut self) -> String {
         let trailers = timeout(DEADLINE, self.response().await.body_mut().trailers()).await.unwrap().unwrap().unwrap();
         trailers["grpc-message"].to_str().unwrap().to_owned()
     }
 
     /// The responses to ReceiveMessage, which must come in their order.
-    pub async fn received(&mut self) -> (Code, Vec<Message>) {
+    pub async fn read_messages(&mut self) -> (Code, Vec<Message>) {
         let (mut code, mut messages) = (None, Vec::new());
         loop {
             match (self.next::<ReceiveMessageResponse>().await.unwrap().content.unwrap(), code) {
@@ -197,7 +197,7 @@ impl Call {
 
     async fn response(&mut self) -> &mut http::Response<h2::RecvStream> {
         if self.response.is_none() {
-            self.response = Some(timeout(DEADLINE, &mut self.head).await.unwrap().unwrap());
+            self.response = Some(timeout(DEADLINE, &mut self.pending_response).await.unwrap().unwrap());
         }
         self.response.as_mut().unwrap()
     }
@@ -212,9 +212,9 @@ pub fn message(body: &str) -> Message {
     message_with(body, |_| ())
 }
 
-pub fn message_with(body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
+pub fn message_with(body: &str, customize: impl FnOnce(&mut SystemProperties)) -> Message {
     let mut system = SystemProperties { message_id: body.to_owned(), ..SystemProperties::default() };
-    change(&mut system);
+    customize(&mut system);
     Message {
         topic: Some(TOPIC.into()),
         system_properties: Some(system),
@@ -223,21 +223,21 @@ pub fn message_with(body: &str, change: impl FnOnce(&mut SystemProperties)) -> M
     }
 }
 
-pub fn system(message: &Message) -> &SystemProperties {
+pub fn system_properties(message: &Message) -> &SystemProperties {
     message.system_properties.as_ref().unwrap()
 }
 
 /// A simple consumer's poll for one message.
-pub fn simple(invisible_millis: i64) -> ReceiveMessageRequest {
+pub fn simple_poll(invisible_millis: i64) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         auto_renew: false,
-        invisible_duration: Some(Duration::of_millis(invisible_millis)),
-        ..push()
+        invisible_duration: Some(Duration::from_millis(invisible_millis)),
+        ..push_poll()
     }
 }
 
 /// A push consumer's.
-pub fn push() -> ReceiveMessageRequest {
+pub fn push_poll() -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Some(GROUP.into()),
         message_queue: Some(MessageQueue { topic: Some(TOPIC.into()), ..MessageQueue::default() }),
@@ -247,9 +247,9 @@ pub fn push() -> ReceiveMessageRequest {
     }
 }
 
-pub fn filtered(kind: FilterType, expression: &str) -> ReceiveMessageRequest {
+pub fn filtered_poll(kind: FilterType, expression: &str) -> ReceiveMessageRequest {
     let filter = FilterExpression { r#type: kind.into(), expression: expression.to_owned() };
-    ReceiveMessageRequest { filter_expression: Some(filter), ..simple(HOUR) }
+    ReceiveMessageRequest { filter_expression: Some(filter), ..simple_poll(HOUR) }
 }
 
 pub fn ack(receipts: &[&str]) -> AckMessageRequest {
@@ -262,17 +262,17 @@ pub fn ack(receipts: &[&str]) -> AckMessageRequest {
     }
 }
 
-pub fn change(receipt: &str, millis: i64) -> ChangeInvisibleDurationRequest {
+pub fn change_invisible_request(receipt: &str, millis: i64) -> ChangeInvisibleDurationRequest {
     ChangeInvisibleDurationRequest {
         group: Some(GROUP.into()),
         topic: Some(TOPIC.into()),
         receipt_handle: receipt.to_owned(),
-        invisible_duration: Some(Duration::of_millis(millis)),
+        invisible_duration: Some(Duration::from_millis(millis)),
         ..Default::default()
     }
 }
 
-pub fn dead_letter(receipt: &str) -> ForwardMessageToDeadLetterQueueRequest {
+pub fn dead_letter_request(receipt: &str) -> ForwardMessageToDeadLetterQueueRequest {
     ForwardMessageToDeadLetterQueueRequest {
         group: Some(GROUP.into()),
         topic: Some(TOPIC.into()),
@@ -281,7 +281,7 @@ pub fn dead_letter(receipt: &str) -> ForwardMessageToDeadLetterQueueRequest {
     }
 }
 
-pub fn end(message_id: &str, transaction_id: &str, resolution: TransactionResolution) -> EndTransactionRequest {
+pub fn end_transaction_request(message_id: &str, transaction_id: &str, resolution: TransactionResolution) -> EndTransactionRequest {
     EndTransactionRequest {
         topic: Some(TOPIC.into()),
         message_id: message_id.to_owned(),
@@ -291,7 +291,7 @@ pub fn end(message_id: &str, transaction_id: &str, resolution: TransactionResolu
     }
 }
 
-pub fn route_of(topic: &str) -> QueryRouteRequest {
+pub fn route_request(topic: &str) -> QueryRouteRequest {
     QueryRouteRequest { topic: Some(topic.into()), endpoints: None }
 }
 
@@ -299,7 +299,7 @@ pub fn heartbeat() -> HeartbeatRequest {
     HeartbeatRequest { group: Some(GROUP.into()), client_type: ClientType::PushConsumer.into() }
 }
 
-pub fn producer() -> Settings {
+pub fn producer_settings() -> Settings {
     let publishing = Publishing { topics: vec![TOPIC.into()], ..Publishing::default() };
     Settings {
         client_type: Some(ClientType::Producer.into()),
@@ -308,7 +308,7 @@ pub fn producer() -> Settings {
     }
 }
 
-pub fn consumer(kind: ClientType) -> Settings {
+pub fn consumer_settings(kind: ClientType) -> Settings {
     let subscriptions = vec![SubscriptionEntry { topic: Some(TOPIC.into()), expression: None }];
     let subscription = Subscription { group: Some(GROUP.into()), subscriptions, ..Subscription::default() };
     Settings {

@@ -6,11 +6,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::client::*;
 use super::*;
 
-const POLLS: &str = "mqcontainer_proxy_long_polls";
-const HELD: &str = "mqcontainer_proxy_held_bytes";
+const LONG_POLLS_METRIC: &str = "mqcontainer_proxy_long_polls";
+const HELD_BYTES_METRIC: &str = "mqcontainer_proxy_held_bytes";
 
 #[tokio::test]
-async fn pings_that_follow_each_other_are_all_answered() {
+async fn consecutive_pings_are_all_acknowledged() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let socket = tokio::net::TcpStream::connect(cluster.client("c").await.address).await.unwrap();
     let (_calls, mut connection) = h2::client::handshake(socket).await.unwrap();
@@ -23,7 +23,7 @@ async fn pings_that_follow_each_other_are_all_answered() {
 
 /// The frame after the pings is never completed, as in a slow upload, so a postponed ping would never be answered.
 #[tokio::test]
-async fn pings_are_answered_in_the_middle_of_an_upload() {
+async fn pings_are_acknowledged_during_an_upload() {
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;
     let frame = |kind: u8, payload: &[u8]| [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, 0], payload].concat();
@@ -33,7 +33,7 @@ async fn pings_are_answered_in_the_middle_of_an_upload() {
     let unfinished = frame(SETTINGS, &[0; 60])[..20].to_vec();
     let sent = [preface, frame(SETTINGS, &[]), frame(PING, &[1; 8]), frame(PING, &[2; 8]), unfinished];
     socket.write_all(&sent.concat()).await.unwrap();
-    let answered = async {
+    let read_pongs = async {
         let mut pongs = Vec::new();
         while pongs.len() < 2 {
             let mut header = [0; 9];
@@ -44,78 +44,78 @@ async fn pings_are_answered_in_the_middle_of_an_upload() {
         }
         pongs
     };
-    assert_eq!(tokio::time::timeout(crate::support::DEADLINE, answered).await.unwrap(), [[1; 8], [2; 8]]);
+    assert_eq!(tokio::time::timeout(crate::support::DEADLINE, read_pongs).await.unwrap(), [[1; 8], [2; 8]]);
 }
 
 #[tokio::test]
-async fn polls_are_bounded_and_acks_pass_them() {
+async fn long_polls_are_limited_and_do_not_block_acks() {
     let cluster = Cluster::with_topic("NORMAL", "grpcMaxConcurrentCallsPerConnection = 4\nlimits.long_polls = 3\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
     let (mut greedy, other) = (cluster.client("greedy").await, cluster.client("other").await);
     greedy.deadline = "1H";
     greedy.send(message("m")).await;
-    let got = greedy.next(&push()).await;
+    let received = greedy.next_message(&push_poll()).await;
     let mut waiting = Vec::new();
     for (client, polls) in [(&greedy, 2), (&other, 3)] {
         while waiting.len() < polls {
-            waiting.push(client.start("ReceiveMessage", &push()).await);
+            waiting.push(client.start("ReceiveMessage", &push_poll()).await);
         }
-        cluster.until_metric(POLLS, polls as f64).await;
-        assert_eq!(client.receive(&push()).await.0, Code::TooManyRequests);
+        cluster.until_metric(LONG_POLLS_METRIC, polls as f64).await;
+        assert_eq!(client.receive(&push_poll()).await.0, Code::TooManyRequests);
     }
-    assert_eq!(greedy.ack(&got).await, Code::Ok);
+    assert_eq!(greedy.ack(&received).await, Code::Ok);
     drop((greedy, other));
-    cluster.until_metric(POLLS, 0.0).await;
+    cluster.until_metric(LONG_POLLS_METRIC, 0.0).await;
 }
 
 #[tokio::test]
 async fn sessions_are_bounded() {
     let cluster = Cluster::with_topic("NORMAL", "limits.sessions = 1").await;
     let (first, second) = (cluster.client("first").await, cluster.client("second").await);
-    assert_eq!(first.code("Heartbeat", &heartbeat()).await, Code::Ok);
-    assert_eq!(second.code("Heartbeat", &heartbeat()).await, Code::TooManyRequests);
+    assert_eq!(first.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);
+    assert_eq!(second.call_for_code("Heartbeat", &heartbeat()).await, Code::TooManyRequests);
     assert_eq!(second.open("Telemetry").await.status().await, "8");
-    assert_eq!(first.code("NotifyClientTermination", &NotifyClientTerminationRequest::default()).await, Code::Ok);
-    assert_eq!(second.code("Heartbeat", &heartbeat()).await, Code::Ok);
+    assert_eq!(first.call_for_code("NotifyClientTermination", &NotifyClientTerminationRequest::default()).await, Code::Ok);
+    assert_eq!(second.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);
 }
 
-fn large(id: &str) -> Message {
+fn large_message(id: &str) -> Message {
     Message { body: vec![7; 400_000].into(), ..message(id) }
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_up_nobody_and_keeps_nothing() {
+async fn a_client_that_stops_reading_neither_blocks_others_nor_keeps_messages() {
     let cluster = Cluster::with_topic("NORMAL", "limits.response_bytes = \"1MiB\"").await;
     let (stuck, other) = (cluster.client("stuck").await, cluster.client("other").await);
-    other.send(large("unread")).await;
-    let _unread = stuck.start("ReceiveMessage", &simple(HOUR)).await;
-    until("a response waits", || async { cluster.metric(&[HELD, "response"]).await > 0.0 }).await;
-    other.send(large("no-room")).await;
-    assert_eq!(stuck.receive(&simple(HOUR)).await.0, Code::TooManyRequests);
-    assert_eq!(system(&other.next(&simple(HOUR)).await).message_id, "no-room");
+    other.send(large_message("unread")).await;
+    let _unread = stuck.start("ReceiveMessage", &simple_poll(HOUR)).await;
+    until("a response waits", || async { cluster.metric(&[HELD_BYTES_METRIC, "response"]).await > 0.0 }).await;
+    other.send(large_message("no-room")).await;
+    assert_eq!(stuck.receive(&simple_poll(HOUR)).await.0, Code::TooManyRequests);
+    assert_eq!(system_properties(&other.next_message(&simple_poll(HOUR)).await).message_id, "no-room");
     drop(stuck);
-    assert_eq!(system(&other.next(&simple(HOUR)).await).message_id, "unread");
-    cluster.until_metric(HELD, 0.0).await;
+    assert_eq!(system_properties(&other.next_message(&simple_poll(HOUR)).await).message_id, "unread");
+    cluster.until_metric(HELD_BYTES_METRIC, 0.0).await;
 }
 
 #[tokio::test]
-async fn requests_that_do_not_end_take_only_their_connections_share() {
+async fn unfinished_requests_use_only_their_connections_share_of_memory() {
     let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
-    let (stuck, request) = (cluster.client("stuck").await, SendMessageRequest { messages: vec![large("m")] });
-    let mut endless = stuck.open("SendMessage").await;
-    endless.write(mqcontainer::proxy::grpc::frames::framed(&request)[..200_000].to_vec(), false);
-    cluster.until_metric(HELD, 200_000.0).await;
+    let (stuck, request) = (cluster.client("stuck").await, SendMessageRequest { messages: vec![large_message("m")] });
+    let mut unfinished = stuck.open("SendMessage").await;
+    unfinished.write(mqcontainer::proxy::grpc::frames::encode_frame(&request)[..200_000].to_vec(), false);
+    cluster.until_metric(HELD_BYTES_METRIC, 200_000.0).await;
     assert_eq!(stuck.start("SendMessage", &request).await.status().await, "8");
     stuck.send(message("small")).await;
-    cluster.client("other").await.send(large("m")).await;
+    cluster.client("other").await.send(large_message("m")).await;
     drop(stuck);
-    cluster.until_metric(HELD, 0.0).await;
+    cluster.until_metric(HELD_BYTES_METRIC, 0.0).await;
 }
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_unless_it_has_a_stream() {
     let cluster = Cluster::with_topic("NORMAL", "grpcClientIdleTimeMills = 1000").await;
     let listening = cluster.client("listening").await;
-    let _telemetry = listening.introduce(producer()).await;
+    let _telemetry = listening.open_telemetry(producer_settings()).await;
     for _ in 0..4 {
         let idle = cluster.client("idle").await;
         until("it is closed", || async { idle.connection.is_finished() }).await;

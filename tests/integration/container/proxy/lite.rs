@@ -6,16 +6,16 @@ use super::client::*;
 use super::*;
 
 async fn lite_cluster(brokers: usize, proxy_keys: &str) -> Cluster {
-    let cluster = Cluster::start(brokers, "", &format!("{ANY_WAIT}{proxy_keys}")).await;
-    cluster.topic(TOPIC, "LITE", 1, 6).await;
+    let cluster = Cluster::start(brokers, "", &format!("{NO_MINIMUM_TIMEOUTS}{proxy_keys}")).await;
+    cluster.create_topic(TOPIC, "LITE", 1, 6).await;
     let attributes =
         serde_json::json!({ "+lite.bind.topic": TOPIC, "+lite.sub.model": "Exclusive", "+lite.sub.client.quota": "2" });
-    cluster.group(serde_json::json!({ "attributes": attributes })).await;
+    cluster.create_group(serde_json::json!({ "attributes": attributes })).await;
     cluster
 }
 
-fn subscription(names: &[&str]) -> SyncLiteSubscriptionRequest {
-    let lite_topic_set = names.iter().map(|name| (*name).to_owned()).collect();
+fn subscription(lite_topics: &[&str]) -> SyncLiteSubscriptionRequest {
+    let lite_topic_set = lite_topics.iter().map(|name| (*name).to_owned()).collect();
     SyncLiteSubscriptionRequest {
         topic: Some(TOPIC.into()),
         group: Some(GROUP.into()),
@@ -24,113 +24,113 @@ fn subscription(names: &[&str]) -> SyncLiteSubscriptionRequest {
     }
 }
 
-fn lite(name: &str, body: &str) -> Message {
+fn lite_message(name: &str, body: &str) -> Message {
     message_with(body, |system| system.lite_topic = Some(name.into()))
 }
 
 #[tokio::test]
 async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
     let cluster = lite_cluster(1, "").await;
-    let remote = cluster.proxy("").await;
+    let remote = cluster.start_proxy("").await;
     let (first, second) = (cluster.client("first").await, Client::connect(&remote, "second").await);
-    let (mut telemetry, _) = first.introduce(consumer(ClientType::LitePushConsumer)).await;
-    assert_eq!(first.code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
+    let (mut telemetry, _) = first.open_telemetry(consumer_settings(ClientType::LitePushConsumer)).await;
+    assert_eq!(first.call_for_code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
     for (name, body) in [("other", "not ours"), ("chat", "hello"), ("chat", "bye")] {
-        first.send(lite(name, body)).await;
+        first.send(lite_message(name, body)).await;
     }
-    let failed = first.next(&push()).await;
-    let again = ChangeInvisibleDurationRequest {
+    let failed = first.next_message(&push_poll()).await;
+    let redeliver = ChangeInvisibleDurationRequest {
         lite_topic: Some("chat".into()),
-        ..change(system(&failed).receipt_handle(), 0)
+        ..change_invisible_request(system_properties(&failed).receipt_handle(), 0)
     };
-    assert_eq!(first.code("ChangeInvisibleDuration", &again).await, Code::Ok);
-    let got = first.next(&push()).await;
-    assert_eq!((&got.body[..], system(&got).lite_topic(), system(&got).delivery_attempt()), (&b"hello"[..], "chat", 2));
-    assert_eq!(first.ack(&got).await, Code::Ok);
+    assert_eq!(first.call_for_code("ChangeInvisibleDuration", &redeliver).await, Code::Ok);
+    let received = first.next_message(&push_poll()).await;
+    assert_eq!((&received.body[..], system_properties(&received).lite_topic(), system_properties(&received).delivery_attempt()), (&b"hello"[..], "chat", 2));
+    assert_eq!(first.ack(&received).await, Code::Ok);
 
-    let (_telemetry, settings) = second.introduce(consumer(ClientType::LiteSimpleConsumer)).await;
+    let (_telemetry, settings) = second.open_telemetry(consumer_settings(ClientType::LiteSimpleConsumer)).await;
     assert!(settings.is_some());
-    assert_eq!(second.code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
-    let lost = NotifyUnsubscribeLiteCommand { lite_topic: "chat".into() };
-    assert_eq!(telemetry.told().await, Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(lost)));
+    assert_eq!(second.call_for_code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
+    let unsubscribed = NotifyUnsubscribeLiteCommand { lite_topic: "chat".into() };
+    assert_eq!(telemetry.next_command().await, Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(unsubscribed)));
     // Its subscription is the broker's, whichever Proxy it comes through.
     remote.stop().await;
-    assert_eq!(cluster.client("second").await.next(&simple(HOUR)).await.body, "bye");
+    assert_eq!(cluster.client("second").await.next_message(&simple_poll(HOUR)).await.body, "bye");
 }
 
 #[tokio::test]
-async fn lite_consumers_are_held_to_their_group() {
+async fn lite_consumers_are_validated_against_their_group() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
-    cluster.topic("other", "LITE", 1, 6).await;
+    cluster.create_topic("other", "LITE", 1, 6).await;
     let client = cluster.client("c").await;
-    assert_eq!(client.introduce(consumer(ClientType::PushConsumer)).await.0.status().await, "3");
+    assert_eq!(client.open_telemetry(consumer_settings(ClientType::PushConsumer)).await.0.status().await, "3");
     for (code, request) in [
         (Code::IllegalTopic, SyncLiteSubscriptionRequest { topic: Some("other".into()), ..subscription(&["a"]) }),
         (Code::IllegalLiteTopic, subscription(&["a b"])),
         (Code::LiteSubscriptionQuotaExceeded, subscription(&["a"; 303])),
         (Code::Ok, subscription(&["a"])),
     ] {
-        assert_eq!(client.code("SyncLiteSubscription", &request).await, code);
+        assert_eq!(client.call_for_code("SyncLiteSubscription", &request).await, code);
     }
-    client.send(lite("a", "m")).await;
-    client.next(&push()).await;
-    assert_eq!(client.receive(&push()).await.0, Code::Forbidden);
+    client.send(lite_message("a", "m")).await;
+    client.next_message(&push_poll()).await;
+    assert_eq!(client.receive(&push_poll()).await.0, Code::Forbidden);
 }
 
 #[tokio::test]
 async fn messages_acknowledged_at_another_proxy_count_against_no_limit() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
-    let other = cluster.proxy("").await;
-    let (client, elsewhere) = (cluster.client("c").await, Client::connect(&other, "c").await);
-    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
+    let other = cluster.start_proxy("").await;
+    let (client, via_other_proxy) = (cluster.client("c").await, Client::connect(&other, "c").await);
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
     for body in ["first", "second", "third"] {
-        client.send(lite("a", body)).await;
-        let got = client.next(&push()).await;
-        assert_eq!((&got.body[..], elsewhere.ack(&got).await), (body.as_bytes(), Code::Ok));
+        client.send(lite_message("a", body)).await;
+        let received = client.next_message(&push_poll()).await;
+        assert_eq!((&received.body[..], via_other_proxy.ack(&received).await), (body.as_bytes(), Code::Ok));
     }
 }
 
 #[tokio::test]
 async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
     let cluster = lite_cluster(2, "grpcClientConsumerMaxLongPollingTimeoutMillis = 200").await;
-    let (client, mut poll) = (cluster.client("c").await, simple(HOUR));
-    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
-    client.send(lite("a", "m")).await;
+    let (client, mut poll) = (cluster.client("c").await, simple_poll(HOUR));
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
+    client.send(lite_message("a", "m")).await;
     poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = "b1".into();
-    assert_eq!(system(&client.next(&poll).await).store_host, cluster.brokers[0]);
+    assert_eq!(system_properties(&client.next_message(&poll).await).store_host, cluster.brokers[0]);
 }
 
 #[tokio::test]
 async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
     let cluster = lite_cluster(1, "").await;
     let client = cluster.client("c").await;
-    let _telemetry = client.introduce(consumer(ClientType::LiteSimpleConsumer)).await;
+    let _telemetry = client.open_telemetry(consumer_settings(ClientType::LiteSimpleConsumer)).await;
     cluster.until_metric("rocketmq_consumer_connections", 1.0).await;
-    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a", "b"])).await, Code::Ok);
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &subscription(&["a", "b"])).await, Code::Ok);
     for name in ["a", "a", "b", "b", "nobodys"] {
-        client.send(lite(name, "m")).await;
+        client.send(lite_message(name, "m")).await;
     }
-    let done = client.next(&simple(HOUR)).await;
-    client.next(&simple(HOUR)).await;
-    assert_eq!(client.ack(&done).await, Code::Ok);
+    let acked = client.next_message(&simple_poll(HOUR)).await;
+    client.next_message(&simple_poll(HOUR)).await;
+    assert_eq!(client.ack(&acked).await, Code::Ok);
     for (series, messages) in [("lag", 3.0), ("inflight", 1.0), ("ready", 2.0)] {
         cluster.until_metric(&format!("rocketmq_consumer_{series}_messages"), messages).await;
     }
-    let (_, page) = cluster.running.page("/metrics").await.unwrap();
-    let lags = page.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
-    assert_eq!((lags.count(), page.contains("%LMQ%")), (1, false));
+    let (_, metrics) = cluster.running.page("/metrics").await.unwrap();
+    let lags = metrics.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
+    assert_eq!((lags.count(), metrics.contains("%LMQ%")), (1, false));
 }
 
 #[tokio::test]
-async fn the_quotas_of_a_broker_have_their_codes() {
+async fn exceeded_broker_quotas_map_to_their_status_codes() {
     let keys = "enableLmqQuota = true\nmaxLmqConsumeQueueNum = 1\nmaxLiteSubscriptionCount = 1";
     let cluster = Cluster::start(1, keys, "").await;
-    cluster.topic(TOPIC, "LITE", 1, 6).await;
-    cluster.group(serde_json::json!({ "attributes": { "+lite.bind.topic": TOPIC } })).await;
+    cluster.create_topic(TOPIC, "LITE", 1, 6).await;
+    cluster.create_group(serde_json::json!({ "attributes": { "+lite.bind.topic": TOPIC } })).await;
     let client = cluster.client("c").await;
-    client.send(lite("a", "m")).await;
-    let second = SendMessageRequest { messages: vec![lite("b", "m")] };
-    assert_eq!(client.code("SendMessage", &second).await, Code::LiteTopicQuotaExceeded);
+    client.send(lite_message("a", "m")).await;
+    let second = SendMessageRequest { messages: vec![lite_message("b", "m")] };
+    assert_eq!(client.call_for_code("SendMessage", &second).await, Code::LiteTopicQuotaExceeded);
     let both = subscription(&["a", "b"]);
-    assert_eq!(client.code("SyncLiteSubscription", &both).await, Code::LiteSubscriptionQuotaExceeded);
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &both).await, Code::LiteSubscriptionQuotaExceeded);
 }

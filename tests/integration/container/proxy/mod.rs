@@ -28,7 +28,7 @@ const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
 
 /// Tests choose how long they wait.
-const ANY_WAIT: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
+const NO_MINIMUM_TIMEOUTS: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
 
 /// Brokers `b0`, `b1`, ... with a NameServer and a Proxy beside them.
 struct Cluster {
@@ -40,8 +40,8 @@ struct Cluster {
 impl Cluster {
     /// One broker with one queue of [`TOPIC`].
     async fn with_topic(kind: &str, proxy_keys: &str) -> Cluster {
-        let cluster = Cluster::start(1, "", &format!("{ANY_WAIT}{proxy_keys}")).await;
-        cluster.topic(TOPIC, kind, 1, 6).await;
+        let cluster = Cluster::start(1, "", &format!("{NO_MINIMUM_TIMEOUTS}{proxy_keys}")).await;
+        cluster.create_topic(TOPIC, kind, 1, 6).await;
         cluster
     }
 
@@ -54,8 +54,8 @@ impl Cluster {
     }
 
     /// Another Proxy, which reaches the brokers over sockets.
-    async fn proxy(&self, keys: &str) -> Container {
-        let keys = format!("namesrvAddr = \"{}\"\n{ANY_WAIT}{keys}", self.running.namesrv);
+    async fn start_proxy(&self, keys: &str) -> Container {
+        let keys = format!("namesrvAddr = \"{}\"\n{NO_MINIMUM_TIMEOUTS}{keys}", self.running.namesrv);
         Container::launch(Configuration::from_text(&proxy_table(&keys)).unwrap()).await.unwrap()
     }
 
@@ -63,41 +63,41 @@ impl Cluster {
         Client::connect(&self.running.container, id).await
     }
 
-    async fn topic(&self, topic: &str, kind: &str, queues: i32, perm: i32) {
-        self.tell_all(update_topic(topic, kind, queues, perm)).await;
-        self.routed(topic).await;
+    async fn create_topic(&self, topic: &str, kind: &str, queues: i32, perm: i32) {
+        self.call_all_brokers(update_topic(topic, kind, queues, perm)).await;
+        self.until_routed(topic).await;
     }
 
-    async fn routed(&self, topic: &str) {
+    async fn until_routed(&self, topic: &str) {
         let route = || self.admin.route(&self.running.namesrv, topic);
         until("a route", || async { route().await.is_ok_and(|masters| masters.len() == self.brokers.len()) }).await;
     }
 
     /// Gives [`GROUP`] these settings.
-    async fn group(&self, mut settings: Value) {
+    async fn create_group(&self, mut settings: Value) {
         settings["groupName"] = GROUP.into();
         let body = settings.to_string().into_bytes().into();
-        self.tell_all(Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() }).await;
+        self.call_all_brokers(Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() }).await;
     }
 
-    async fn tell_all(&self, command: Command) {
+    async fn call_all_brokers(&self, command: Command) {
         for broker in &self.brokers {
             self.admin.call(broker, command.clone()).await.unwrap();
         }
     }
 
     /// The body of the first broker's answer.
-    async fn ask(&self, code: i32, fields: &[(&str, &str)]) -> String {
+    async fn query_first_broker(&self, code: i32, fields: &[(&str, &str)]) -> String {
         let mut command = Command { code, ..Command::default() };
         fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-        let answer = self.admin.ask(&self.brokers[0], command).await.unwrap();
-        String::from_utf8_lossy(&answer.body.to_bytes()).into_owned()
+        let response = self.admin.ask(&self.brokers[0], command).await.unwrap();
+        String::from_utf8_lossy(&response.body.to_bytes()).into_owned()
     }
 
     /// The sum of the series whose lines have all these parts.
     async fn metric(&self, parts: &[&str]) -> f64 {
-        let (_, page) = self.running.page("/metrics").await.unwrap();
-        let lines = page.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
+        let (_, metrics) = self.running.page("/metrics").await.unwrap();
+        let lines = metrics.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
     }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use mqcontainer::protocol::codes::language;
-use mqcontainer::proxy::grpc::authority::Mask;
-use mqcontainer::proxy::grpc::frames::{self, Frames};
-use mqcontainer::proxy::grpc::head::{Head, Heads};
+use mqcontainer::proxy::grpc::authority::AuthorityMask;
+use mqcontainer::proxy::grpc::frames::{self, FrameDecoder};
+use mqcontainer::proxy::grpc::head::{CallMetadata, PendingMetadata};
 use mqcontainer::proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -35,10 +35,10 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// What is left of these reads.
-fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
-    let mut mask = Mask::default();
+fn filtered_bytes<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
+    let mut mask = AuthorityMask::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
-        let kept = mask.sift(&mut read, &mut Heads::default());
+        let kept = mask.filter_headers(&mut read, &mut PendingMetadata::default());
         assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
         read.into_iter().take(kept)
     });
@@ -46,20 +46,20 @@ fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
 }
 
 /// The preface, headers of any bytes, the same as data, and headers with a priority that end with `authority` and one more field.
-fn connection(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
+fn connection_bytes(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
     let before = b"\0\0\0\x01\x01\x3f\xe1\x1f\x83\x04\x01\x41\x40\x0a:authorize\x01a\x0f\x01\x01b";
     let fields = [&before[..], &authority.concat(), b"\x04\x01/"].concat();
     [vec![1; 24], frame(1, 4, noise), frame(0, 0, noise), frame(1, 0x24, &fields)].concat()
 }
 
 #[test]
-fn an_authority_may_go_on_in_a_further_frame() {
+fn an_authority_may_span_a_continuation_frame() {
     let block = |first: &[u8], rest: &[u8]| [vec![1; 24], frame(1, 0, first), frame(9, 4, rest)].concat();
-    assert_eq!(sifted([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
+    assert_eq!(filtered_bytes([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
 }
 
 /// The headers of a call on this stream, whose client has the stream's number for its id.
-fn head_on(stream: u8) -> Vec<u8> {
+fn headers_frame(stream: u8) -> Vec<u8> {
     let id = format!("\x00\x0ex-mq-client-id\x03{stream:03}");
     let mut head =
         frame(1, 4, &[b"\x83\x10\x0cgrpc-timeout\x021S", id.as_bytes(), b"\x00\x0dx-mq-language\x02GO"].concat());
@@ -68,23 +68,23 @@ fn head_on(stream: u8) -> Vec<u8> {
 }
 
 #[test]
-fn a_header_either_waits_for_its_own_stream_or_stays() {
-    let (mut mask, mut heads) = (Mask::default(), Heads::default());
+fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
+    let (mut mask, mut heads) = (AuthorityMask::default(), PendingMetadata::default());
     mask.apply(&mut [1; 24]);
-    let mut is_read = |heads: &mut Heads, stream| {
-        let mut read = head_on(stream);
-        let kept = mask.sift(&mut read, heads);
-        assert!(kept == 10 || read == head_on(stream));
+    let mut is_read = |heads: &mut PendingMetadata, stream| {
+        let mut read = headers_frame(stream);
+        let kept = mask.filter_headers(&mut read, heads);
+        assert!(kept == 10 || read == headers_frame(stream));
         kept == 10
     };
     assert!(is_read(&mut heads, 1));
     assert!(!is_read(&mut heads, 1), "trailers are no head");
     assert_eq!((5..200).step_by(2).filter(|stream| is_read(&mut heads, *stream)).count(), 63, "no more wait");
-    assert_eq!(heads.take(3), Head::default());
-    let said = Head { timeout: Some(Duration::from_secs(1)), id: Some("007".into()), language: Some(language::GO) };
-    assert_eq!(heads.take(7), said);
-    assert_eq!(heads.take(5), Head::default(), "one that was refused is forgotten");
-    assert_eq!(heads.take(199), Head::default());
+    assert_eq!(heads.take(3), CallMetadata::default());
+    let expected = CallMetadata { timeout: Some(Duration::from_secs(1)), client_id: Some("007".into()), language: Some(language::GO) };
+    assert_eq!(heads.take(7), expected);
+    assert_eq!(heads.take(5), CallMetadata::default(), "one that was refused is forgotten");
+    assert_eq!(heads.take(199), CallMetadata::default());
     assert!(is_read(&mut heads, 201));
 }
 
@@ -92,9 +92,9 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(27), ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_come_out_however_the_stream_is_cut(sent in vec(vec(any::<u8>(), 0..40), 0..6), piece in 1..80_usize) {
-        let stream: Vec<u8> = sent.iter().flat_map(frames::framed).collect();
-        let (mut frames, mut got) = (Frames::default(), Vec::new());
+    fn messages_are_decoded_however_the_stream_is_split(sent in vec(vec(any::<u8>(), 0..40), 0..6), piece in 1..80_usize) {
+        let stream: Vec<u8> = sent.iter().flat_map(frames::encode_frame).collect();
+        let (mut frames, mut got) = (FrameDecoder::default(), Vec::new());
         for piece in stream.chunks(piece) {
             frames.push(piece.to_vec().into());
             while let Some(message) = frames.pop(64).unwrap() {
@@ -112,16 +112,16 @@ proptest! {
         piece in 1..400_usize,
     ) {
         let prefix = |flag| if length < 127 { vec![flag | length] } else { vec![flag | 127, length - 127] };
-        let mut read = connection(&noise, &[name, &prefix(huffman << 7), &vec![b':'; length.into()]]);
-        let mut mask = Mask::default();
+        let mut read = connection_bytes(&noise, &[name, &prefix(huffman << 7), &vec![b':'; length.into()]]);
+        let mut mask = AuthorityMask::default();
         read.chunks_mut(piece).for_each(|piece| mask.apply(piece));
-        let expected = connection(&noise, &[name, &prefix(0), &vec![b'x'; length.into()]]);
+        let expected = connection_bytes(&noise, &[name, &prefix(0), &vec![b'x'; length.into()]]);
         let second_frame = 24 + 9 + noise.len();
         prop_assert_eq!(&read[second_frame..], &expected[second_frame..]);
     }
 
     #[test]
-    fn only_headers_that_nobody_reads_are_taken_out(
+    fn only_unused_headers_are_removed(
         fields in vec(prop::sample::select(FIELDS), 0..20),
         (flags, priority) in prop::sample::select(vec![(0, &b""[..]), (0x20, b"\0\0\0\0\0")]),
         cut in any::<prop::sample::Index>(),
@@ -135,16 +135,16 @@ proptest! {
             [headers, frame(9, 4, b"t"), frame(0, 0, &frame(1, 4, &all))].concat()
         };
         let (preface, sent, left) = (&[1; 24][..], call(&all), call(&read));
-        prop_assert_eq!(sifted([&[preface, &sent, &sent].concat()[..]]), [preface, &left, &left].concat());
+        prop_assert_eq!(filtered_bytes([&[preface, &sent, &sent].concat()[..]]), [preface, &left, &left].concat());
         let (begin, end) = sent.split_at(cut.index(sent.len()));
-        let got = sifted([preface, begin, &[end, &sent].concat()]);
+        let got = filtered_bytes([preface, begin, &[end, &sent].concat()]);
         prop_assert!(got.ends_with(&left) && [sent.len(), left.len()].contains(&(got.len() - 24 - left.len())));
     }
 
     #[test]
-    fn whatever_headers_hold_the_next_frame_stays(noise in vec(prop_oneof![0..4_u8, any::<u8>()], 0..60), flags: u8) {
+    fn arbitrary_headers_never_alter_the_next_frame(noise in vec(prop_oneof![0..4_u8, any::<u8>()], 0..60), flags: u8) {
         let next = frame(0, 0, &noise);
-        let got = sifted([&[vec![1; 24], frame(1, flags, &noise), next.clone()].concat()[..]]);
+        let got = filtered_bytes([&[vec![1; 24], frame(1, flags, &noise), next.clone()].concat()[..]]);
         prop_assert_eq!(&got[24 + 9 + usize::from(got[26])..], next);
     }
 
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn receipts_and_transaction_ids_are_written_as_they_were_read(
+    fn receipts_and_transaction_ids_round_trip(
         receipt in "([1-9][0-9]{0,8} ){4}[0-2] [a-z.-]{1,9}( [1-9][0-9]{0,8}){3}( r)?",
         id in "[a-z:]{1,9}(:[1-9][0-9]{0,17}){2}",
     ) {
@@ -165,7 +165,7 @@ proptest! {
 
 #[test]
 fn a_timeout_has_a_number_and_a_unit() {
-    let millis = |text| frames::timeout(text).map(|time| time.as_millis());
+    let millis = |text| frames::parse_timeout(text).map(|time| time.as_millis());
     assert_eq!(
         ["1H", "1M", "1S", "1m", "2000u", "3000000n"].map(millis),
         [3_600_000, 60_000, 1_000, 1, 2, 3].map(Some)

@@ -11,7 +11,7 @@ const KEYS: usize = 12;
 const NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
 
 /// A message of the topic type `kind` with that message group or lite topic.
-fn keyed(kind: &str, key: usize) -> Message {
+fn keyed_message(kind: &str, key: usize) -> Message {
     let name = Some(format!("key-{key}"));
     message_with("m", |system| match kind {
         "LITE" => system.lite_topic = name,
@@ -19,20 +19,20 @@ fn keyed(kind: &str, key: usize) -> Message {
     })
 }
 
-async fn codes(client: &Client, kind: &str) -> Vec<Code> {
+async fn send_to_all_keys(client: &Client, kind: &str) -> Vec<Code> {
     let mut codes = Vec::new();
     for key in 0..KEYS {
-        codes.push(client.code("SendMessage", &SendMessageRequest { messages: vec![keyed(kind, key)] }).await);
+        codes.push(client.call_for_code("SendMessage", &SendMessageRequest { messages: vec![keyed_message(kind, key)] }).await);
     }
     codes
 }
 
 /// Two brokers with the topic, and a client that has sent to every key. Returns when the NameServer has the layout.
-async fn in_use(kind: &str, proxy_keys: &str) -> (Cluster, Client) {
+async fn cluster_with_layout(kind: &str, proxy_keys: &str) -> (Cluster, Client) {
     let cluster = Cluster::start(2, "", proxy_keys).await;
-    cluster.topic(TOPIC, kind, 2, 6).await;
+    cluster.create_topic(TOPIC, kind, 2, 6).await;
     let client = cluster.client("c").await;
-    assert_eq!(codes(&client, kind).await, [Code::Ok; KEYS]);
+    assert_eq!(send_to_all_keys(&client, kind).await, [Code::Ok; KEYS]);
     until("the layout is stored", || async { stored_layout(&cluster).await.is_some() }).await;
     (cluster, client)
 }
@@ -44,14 +44,14 @@ fn request_with(code: i32, fields: &[(&str, &str)]) -> Command {
 }
 
 async fn stored_layout(cluster: &Cluster) -> Option<String> {
-    let question = request_with(request::GET_KV_CONFIG, &[("namespace", NAMESPACE), ("key", TOPIC)]);
-    let answer = cluster.admin.call(&cluster.running.namesrv, question).await.ok()?;
-    answer.ext.get("value").map(str::to_owned)
+    let query = request_with(request::GET_KV_CONFIG, &[("namespace", NAMESPACE), ("key", TOPIC)]);
+    let response = cluster.admin.call(&cluster.running.namesrv, query).await.ok()?;
+    response.ext.get("value").map(str::to_owned)
 }
 
 /// Deletes the topic as `mqadmin deleteTopic` does.
 async fn delete_topic(cluster: &Cluster) {
-    cluster.tell_all(request_with(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)])).await;
+    cluster.call_all_brokers(request_with(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)])).await;
     let deletion = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC)]);
     cluster.admin.call(&cluster.running.namesrv, deletion).await.unwrap();
 }
@@ -60,59 +60,59 @@ async fn delete_topic(cluster: &Cluster) {
 async fn until_one_broker(cluster: &Cluster, client: &Client) {
     let route = || cluster.admin.route(&cluster.running.namesrv, TOPIC);
     until("one broker is left", || async { route().await.is_ok_and(|masters| masters.len() == 1) }).await;
-    assert_eq!(client.code("QueryRoute", &route_of(TOPIC)).await, Code::Ok);
+    assert_eq!(client.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Ok);
 }
 
 #[tokio::test]
-async fn every_proxy_refuses_the_keys_of_a_master_that_is_away() {
+async fn every_proxy_rejects_the_keys_of_an_offline_master() {
     for kind in ["FIFO", "LITE"] {
-        let (cluster, client) = in_use(kind, "").await;
+        let (cluster, client) = cluster_with_layout(kind, "").await;
         let stored = async |broker: &str| cluster.metric(&["rocketmq_messages_in_total", TOPIC, broker]).await as usize;
         let (on_b0, on_b1) = (stored("\"b0\"").await, stored("\"b1\"").await);
         assert!(on_b0 > 0 && on_b1 > 0 && on_b0 + on_b1 == KEYS, "{kind}: {on_b0} and {on_b1}");
         cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
         until_one_broker(&cluster, &client).await;
 
-        let outcomes = codes(&client, kind).await;
+        let outcomes = send_to_all_keys(&client, kind).await;
         let count = |code| outcomes.iter().filter(|outcome| **outcome == code).count();
         assert_eq!((count(Code::InternalServerError), count(Code::Ok)), (on_b0, on_b1), "{kind}");
-        let started_meanwhile = cluster.proxy("").await;
-        assert_eq!(codes(&Client::connect(&started_meanwhile, "c").await, kind).await, outcomes, "{kind}");
+        let started_meanwhile = cluster.start_proxy("").await;
+        assert_eq!(send_to_all_keys(&Client::connect(&started_meanwhile, "c").await, kind).await, outcomes, "{kind}");
 
         let conf = cluster.running.file("b0.conf");
         std::fs::write(&conf, crate::support::java_conf("b0", free_port(), &cluster.running.file("b0"))).unwrap();
         cluster.admin.add_broker(&cluster.running.admin, &conf).await.unwrap();
-        until("all keys are accepted", || async { codes(&client, kind).await == [Code::Ok; KEYS] }).await;
+        until("all keys are accepted", || async { send_to_all_keys(&client, kind).await == [Code::Ok; KEYS] }).await;
     }
 }
 
 #[tokio::test]
-async fn a_master_that_stays_away_counts_as_removed() {
-    let (cluster, client) = in_use("FIFO", "topics.broker_absence_timeout = 500").await;
+async fn a_master_offline_past_the_timeout_counts_as_removed() {
+    let (cluster, client) = cluster_with_layout("FIFO", "topics.broker_absence_timeout = 500").await;
     cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
     until_one_broker(&cluster, &client).await;
-    until("its keys have moved", || async { codes(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+    until("its keys have moved", || async { send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
 }
 
 #[tokio::test]
 async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_deleted_there() {
-    let (cluster, client) = in_use("FIFO", "").await;
+    let (cluster, client) = cluster_with_layout("FIFO", "").await;
     cluster.admin.call(&cluster.brokers[0], update_topic(TOPIC, "FIFO", 2, 4)).await.unwrap();
     until("the route shows it", || async {
-        let queues = client.call::<QueryRouteResponse>("QueryRoute", &route_of(TOPIC)).await.message_queues;
+        let queues = client.call::<QueryRouteResponse>("QueryRoute", &route_request(TOPIC)).await.message_queues;
         queues[0].permission() == Permission::Read
     })
     .await;
-    assert!(codes(&client, "FIFO").await.contains(&Code::InternalServerError));
-    cluster.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)]).await;
-    until("its keys have moved", || async { codes(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+    assert!(send_to_all_keys(&client, "FIFO").await.contains(&Code::InternalServerError));
+    cluster.query_first_broker(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)]).await;
+    until("its keys have moved", || async { send_to_all_keys(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
 }
 
 #[tokio::test]
 async fn a_layout_is_deleted_with_its_topic() {
-    let (cluster, _client) = in_use("FIFO", "").await;
-    let elsewhere = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
-    cluster.admin.call(&cluster.running.namesrv, elsewhere).await.unwrap();
+    let (cluster, _client) = cluster_with_layout("FIFO", "").await;
+    let other_cluster_deletion = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
+    cluster.admin.call(&cluster.running.namesrv, other_cluster_deletion).await.unwrap();
     assert!(stored_layout(&cluster).await.is_some(), "the topic still has its brokers");
     delete_topic(&cluster).await;
     assert_eq!(stored_layout(&cluster).await, None);
@@ -120,7 +120,7 @@ async fn a_layout_is_deleted_with_its_topic() {
 
 #[tokio::test]
 async fn a_topic_that_is_created_again_does_not_wait_for_its_former_brokers() {
-    let (cluster, client) = in_use("FIFO", "").await;
+    let (cluster, client) = cluster_with_layout("FIFO", "").await;
     let layout = stored_layout(&cluster).await.unwrap();
     delete_topic(&cluster).await;
     // Java's NameServer keeps the entry.
@@ -129,6 +129,6 @@ async fn a_topic_that_is_created_again_does_not_wait_for_its_former_brokers() {
     cluster.admin.call(&cluster.brokers[1], update_topic(TOPIC, "FIFO", 3, 6)).await.unwrap();
     until_one_broker(&cluster, &client).await;
 
-    let started_later = cluster.proxy("").await;
-    assert_eq!(codes(&Client::connect(&started_later, "c").await, "FIFO").await, [Code::Ok; KEYS]);
+    let started_later = cluster.start_proxy("").await;
+    assert_eq!(send_to_all_keys(&Client::connect(&started_later, "c").await, "FIFO").await, [Code::Ok; KEYS]);
 }

@@ -11,7 +11,7 @@ fn endpoints(scheme: AddressScheme, host: &str, port: u16) -> Option<Endpoints> 
 
 async fn queues(client: &Client, endpoints: Option<Endpoints>) -> Vec<MessageQueue> {
     client
-        .call::<QueryRouteResponse>("QueryRoute", &QueryRouteRequest { endpoints, ..route_of(TOPIC) })
+        .call::<QueryRouteResponse>("QueryRoute", &QueryRouteRequest { endpoints, ..route_request(TOPIC) })
         .await
         .message_queues
 }
@@ -19,7 +19,7 @@ async fn queues(client: &Client, endpoints: Option<Endpoints>) -> Vec<MessageQue
 #[tokio::test]
 async fn a_route_names_the_proxy_as_the_client_reaches_it() {
     let cluster = Cluster::start(2, "", "").await;
-    cluster.topic(TOPIC, "UNSPECIFIED", 2, 6).await;
+    cluster.create_topic(TOPIC, "UNSPECIFIED", 2, 6).await;
     let (client, mapped) = (cluster.client("c").await, endpoints(AddressScheme::DomainName, "mq.example", 31_081));
     let queue = |(name, id): (&str, i32)| MessageQueue {
         topic: Some(TOPIC.into()),
@@ -30,23 +30,23 @@ async fn a_route_names_the_proxy_as_the_client_reaches_it() {
     };
     assert_eq!(queues(&client, mapped.clone()).await, [("b0", 0), ("b0", 1), ("b1", 0), ("b1", 1)].map(queue));
 
-    let named = async |client: &Client, used| queues(client, used).await.remove(0).broker.unwrap().endpoints;
-    assert_eq!(named(&client, None).await, endpoints(AddressScheme::IPv4, "127.0.0.1", client.address.port()));
-    let advertising = cluster.proxy("grpc.advertised_address = \"[2001:db8::1]:443\"").await;
+    let advertised = async |client: &Client, requested| queues(client, requested).await.remove(0).broker.unwrap().endpoints;
+    assert_eq!(advertised(&client, None).await, endpoints(AddressScheme::IPv4, "127.0.0.1", client.address.port()));
+    let advertising = cluster.start_proxy("grpc.advertised_address = \"[2001:db8::1]:443\"").await;
     let client = Client::connect(&advertising, "c").await;
-    assert_eq!(named(&client, mapped.clone()).await, endpoints(AddressScheme::IPv6, "2001:db8::1", 443));
-    let like_java = cluster.proxy("useEndpointPortFromRequest = false").await;
+    assert_eq!(advertised(&client, mapped.clone()).await, endpoints(AddressScheme::IPv6, "2001:db8::1", 443));
+    let like_java = cluster.start_proxy("useEndpointPortFromRequest = false").await;
     let client = Client::connect(&like_java, "c").await;
-    assert_eq!(named(&client, mapped).await, endpoints(AddressScheme::DomainName, "mq.example", client.address.port()));
+    assert_eq!(advertised(&client, mapped).await, endpoints(AddressScheme::DomainName, "mq.example", client.address.port()));
 }
 
 #[tokio::test]
-async fn a_topic_is_created_only_where_that_is_asked_for() {
+async fn a_topic_is_auto_created_only_when_enabled() {
     let cluster = Cluster::start(1, "", "").await;
-    cluster.routed("TBW102").await;
+    cluster.until_routed("TBW102").await;
     let client = cluster.client("c").await;
-    assert_eq!(client.code("QueryRoute", &route_of(TOPIC)).await, Code::TopicNotFound);
-    let creating = cluster.proxy("topics.auto_create = true").await;
+    assert_eq!(client.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::TopicNotFound);
+    let creating = cluster.start_proxy("topics.auto_create = true").await;
     let newcomer = Client::connect(&creating, "c").await;
     until("a new topic", || async { queues(&newcomer, None).await.len() == 4 }).await;
     client.send(message("m")).await;
@@ -55,10 +55,10 @@ async fn a_topic_is_created_only_where_that_is_asked_for() {
 #[tokio::test]
 async fn settings_and_assignments_come_from_the_group() {
     let cluster = Cluster::start(1, "", "").await;
-    cluster.topic(TOPIC, "FIFO", 2, 6).await;
+    cluster.create_topic(TOPIC, "FIFO", 2, 6).await;
     let client = cluster.client("c").await;
-    let learned = || async {
-        let settings = client.introduce(consumer(ClientType::PushConsumer)).await.1.unwrap();
+    let fetch_settings = || async {
+        let settings = client.open_telemetry(consumer_settings(ClientType::PushConsumer)).await.1.unwrap();
         let Some(settings::PubSub::Subscription(subscription)) = settings.pub_sub else { panic!("no subscription") };
         assert_eq!((subscription.receive_batch_size(), settings.metric), (32, Some(Metric::default())));
         let request = QueryAssignmentRequest { topic: Some(TOPIC.into()), group: Some(GROUP.into()), endpoints: None };
@@ -66,7 +66,7 @@ async fn settings_and_assignments_come_from_the_group() {
         let ids: Vec<i32> = assigned.into_iter().map(|assigned| assigned.message_queue.unwrap().id).collect();
         (subscription.fifo(), ids, settings.backoff_policy.unwrap())
     };
-    let (is_fifo, ids, policy) = learned().await;
+    let (is_fifo, ids, policy) = fetch_settings().await;
     assert_eq!((is_fifo, ids, policy.max_attempts), (false, vec![-1], 17));
     assert!(
         matches!(policy.strategy, Some(retry_policy::Strategy::CustomizedBackoff(pauses)) if pauses.next.len() == 18)
@@ -74,35 +74,35 @@ async fn settings_and_assignments_come_from_the_group() {
 
     let policy = serde_json::json!({ "type": "EXPONENTIAL", "exponentialRetryPolicy": { "initial": 7, "max": 9, "multiplier": 3 } });
     cluster
-        .group(serde_json::json!({ "consumeMessageOrderly": true, "retryMaxTimes": 2, "groupRetryPolicy": policy }))
+        .create_group(serde_json::json!({ "consumeMessageOrderly": true, "retryMaxTimes": 2, "groupRetryPolicy": policy }))
         .await;
     let backoff = ExponentialBackoff {
-        initial: Some(Duration::of_millis(7)),
-        max: Some(Duration::of_millis(9)),
+        initial: Some(Duration::from_millis(7)),
+        max: Some(Duration::from_millis(9)),
         multiplier: 3.0,
     };
     let policy = RetryPolicy { max_attempts: 3, strategy: Some(retry_policy::Strategy::ExponentialBackoff(backoff)) };
-    until("the new settings", || async { learned().await == (true, vec![0, 1], policy.clone()) }).await;
+    until("the new settings", || async { fetch_settings().await == (true, vec![0, 1], policy.clone()) }).await;
 }
 
 #[tokio::test]
-async fn tools_see_a_consumer_and_ask_it() {
+async fn admin_tools_can_list_and_query_a_grpc_consumer() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("worker-7").await;
-    let (mut telemetry, _) = client.introduce(consumer(ClientType::PushConsumer)).await;
+    let (mut telemetry, _) = client.open_telemetry(consumer_settings(ClientType::PushConsumer)).await;
     let fields = [("consumerGroup", GROUP), ("clientId", "worker-7"), ("jstackEnable", "true")];
-    let is_seen = || async { cluster.ask(request::GET_CONSUMER_CONNECTION_LIST, &fields).await.contains("worker-7") };
-    until("the broker knows it", is_seen).await;
-    let (info, ()) = tokio::join!(cluster.ask(request::GET_CONSUMER_RUNNING_INFO, &fields), async {
-        let Some(telemetry_command::Command::PrintThreadStackTraceCommand(asked)) = telemetry.told().await else {
+    let is_listed = || async { cluster.query_first_broker(request::GET_CONSUMER_CONNECTION_LIST, &fields).await.contains("worker-7") };
+    until("the broker knows it", is_listed).await;
+    let (info, ()) = tokio::join!(cluster.query_first_broker(request::GET_CONSUMER_RUNNING_INFO, &fields), async {
+        let Some(telemetry_command::Command::PrintThreadStackTraceCommand(asked)) = telemetry.next_command().await else {
             panic!("not asked")
         };
-        telemetry.say(telemetry_command::Command::ThreadStackTrace(ThreadStackTrace {
+        telemetry.send_command(telemetry_command::Command::ThreadStackTrace(ThreadStackTrace {
             nonce: asked.nonce,
             thread_stack_trace: Some("at work".into()),
         }));
     });
     assert!(info.contains("at work") && info.contains(TOPIC), "{info}");
     drop(client);
-    until("the broker has forgotten it", || async { !is_seen().await }).await;
+    until("the broker has forgotten it", || async { !is_listed().await }).await;
 }

@@ -9,13 +9,13 @@ use super::*;
 async fn health_follows_the_brokers() {
     use health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
     let cluster = Cluster::with_topic("NORMAL", "").await;
-    let (probe, of) = (cluster.client("").await, |service: &str| HealthCheckRequest { service: service.into() });
+    let (probe, health_request) = (cluster.client("").await, |service: &str| HealthCheckRequest { service: service.into() });
     for service in ["", "apache.rocketmq.v2.MessagingService"] {
-        let answer: HealthCheckResponse = probe.call("grpc.health.v1.Health/Check", &of(service)).await;
-        assert_eq!(answer.status(), ServingStatus::Serving);
+        let response: HealthCheckResponse = probe.call("grpc.health.v1.Health/Check", &health_request(service)).await;
+        assert_eq!(response.status(), ServingStatus::Serving);
     }
-    assert_eq!(probe.start("grpc.health.v1.Health/Check", &of("other")).await.status().await, "5");
-    let mut watch = probe.start("grpc.health.v1.Health/Watch", &of("")).await;
+    assert_eq!(probe.start("grpc.health.v1.Health/Check", &health_request("other")).await.status().await, "5");
+    let mut watch = probe.start("grpc.health.v1.Health/Watch", &health_request("")).await;
     assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap().status(), ServingStatus::Serving);
     cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
     assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap().status(), ServingStatus::NotServing);
@@ -23,7 +23,7 @@ async fn health_follows_the_brokers() {
 
 #[tokio::test]
 async fn reflection_has_every_service_with_its_imports() {
-    use mqcontainer::proxy::grpc::frames::{fields, framed};
+    use mqcontainer::proxy::grpc::frames::{fields, encode_frame};
     use reflection::{
         server_reflection_request::MessageRequest as Question, server_reflection_response::MessageResponse as Answer, *,
     };
@@ -31,27 +31,27 @@ async fn reflection_has_every_service_with_its_imports() {
     let tool = cluster.client("").await;
     for version in ["v1", "v1alpha"] {
         let mut call = tool.open(&format!("grpc.reflection.{version}.ServerReflection/ServerReflectionInfo")).await;
-        let mut ask = async |question| {
+        let mut reflect = async |query| {
             call.write(
-                framed(&ServerReflectionRequest { host: String::new(), message_request: Some(question) }),
+                encode_frame(&ServerReflectionRequest { host: String::new(), message_request: Some(query) }),
                 false,
             );
             call.next::<ServerReflectionResponse>().await.unwrap().message_response.unwrap()
         };
-        let Answer::ListServicesResponse(list) = ask(Question::ListServices(String::new())).await else {
+        let Answer::ListServicesResponse(list) = reflect(Question::ListServices(String::new())).await else {
             panic!("no list")
         };
-        let mut names = Vec::new();
+        let mut file_names = Vec::new();
         for service in list.service {
-            let Answer::FileDescriptorResponse(files) = ask(Question::FileContainingSymbol(service.name)).await else {
+            let Answer::FileDescriptorResponse(files) = reflect(Question::FileContainingSymbol(service.name)).await else {
                 panic!("no file")
             };
             let paths = files.file_descriptor_proto.iter().flat_map(|file| fields(file, 1));
-            names.extend(paths.map(|path| str::from_utf8(path).unwrap().rsplit(['/', '.']).nth(1).unwrap().to_owned()));
+            file_names.extend(paths.map(|path| str::from_utf8(path).unwrap().rsplit(['/', '.']).nth(1).unwrap().to_owned()));
         }
-        assert_eq!(names, ["service", "duration", "timestamp", "definition", "health", "reflection"]);
+        assert_eq!(file_names, ["service", "duration", "timestamp", "definition", "health", "reflection"]);
         assert!(matches!(
-            ask(Question::FileContainingSymbol("apache.rocketmq.v2.None".into())).await,
+            reflect(Question::FileContainingSymbol("apache.rocketmq.v2.None".into())).await,
             Answer::ErrorResponse(_)
         ));
     }
@@ -62,7 +62,7 @@ async fn calls_are_counted_by_method_and_code() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
     for topic in [TOPIC, TOPIC, "unknown"] {
-        client.code("QueryRoute", &route_of(topic)).await;
+        client.call_for_code("QueryRoute", &route_request(topic)).await;
     }
     client.open("MadeUp").await.status().await;
     for (method, code, count) in

@@ -30,9 +30,9 @@ pub struct Handles {
     half_message: transactions::HalfMessage,
 }
 
-/// Whether [`check_waiting_and_use`] has run on the store.
+/// Whether [`check_pending_and_use_handles`] has run on the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Used {
+pub enum HandlesUsed {
     No,
     Yes,
 }
@@ -47,7 +47,7 @@ pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<Ha
 
 /// Waits until a store has saved the last ack of [`write`]. Ordered and lite acks only move a consumer offset, which a
 /// kill could lose.
-pub async fn until_saved(store: &Path) {
+pub async fn wait_until_saved(store: &Path) {
     until("the consumer offsets are saved", || async {
         let file = std::fs::read(store.join("config/consumerOffset.json")).unwrap_or_default();
         serde_json::from_slice::<Value>(&file).is_ok_and(|offsets| offsets["offsetTable"][lite::OFFSET_KEY]["0"] == 1)
@@ -56,17 +56,17 @@ pub async fn until_saved(store: &Path) {
 }
 
 /// Nothing is delivered before its time, and the handles still work.
-pub async fn check_waiting_and_use(client: &Peer, broker: &str, handles: &Handles) -> Outcome<()> {
+pub async fn check_pending_and_use_handles(client: &Peer, broker: &str, handles: &Handles) -> Outcome<()> {
     timers::check_waiting_and_recall(client, broker, &handles.recall).await?;
     transactions::check_waiting_and_commit(client, broker, &handles.half_message).await?;
     pops::check_waiting_and_ack(client, broker, &handles.pop).await
 }
 
 /// All pending work is delivered, once, and no finished work comes back.
-pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
-    timers::check_delivered(client, broker, used).await?;
-    transactions::check_delivered(client, broker, used).await?;
-    pops::check_delivered(client, broker, used).await?;
+pub async fn check_delivered(client: &Peer, broker: &str, handles_used: HandlesUsed) -> Outcome<()> {
+    timers::check_delivered(client, broker, handles_used).await?;
+    transactions::check_delivered(client, broker, handles_used).await?;
+    pops::check_delivered(client, broker, handles_used).await?;
     lite::check_delivered(client, broker).await?;
     contents::check_delayed(client, broker).await
 }
@@ -78,7 +78,7 @@ async fn create_group(client: &Peer, broker: &str, group: &Value) -> Outcome<()>
 }
 
 /// The bodies in queue 0 of a topic, as soon as they include `wanted`.
-async fn bodies_with(client: &Peer, broker: &str, topic: &str, wanted: &[&str]) -> Outcome<Vec<String>> {
+async fn wait_for_bodies(client: &Peer, broker: &str, topic: &str, wanted: &[&str]) -> Outcome<Vec<String>> {
     let bodies = || client.pull(broker, topic, QueueOffset(0));
     until(&format!("{topic} has {wanted:?}"), || async {
         bodies().await.is_ok_and(|bodies| wanted.iter().all(|wanted| bodies.iter().any(|body| body == wanted)))

@@ -11,7 +11,7 @@ use mqcontainer::protocol::properties::key;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use serde_json::json;
 
-use super::{DAY_MILLIS, Used, create_group};
+use super::{DAY_MILLIS, HandlesUsed, create_group};
 use crate::support::{DEADLINE, Outcome, Peer, create_topic_command, until};
 
 const GROUP: &str = "workers";
@@ -27,13 +27,13 @@ struct Consumer<'a> {
     topic: &'static str,
 }
 
-struct Popped {
+struct PoppedMessage {
     body: String,
     handle: String,
 }
 
 impl Consumer<'_> {
-    async fn pop(&self, max_msg_nums: usize, invisible_time: i64) -> Outcome<Vec<Popped>> {
+    async fn pop(&self, max_msg_nums: usize, invisible_time: i64) -> Outcome<Vec<PoppedMessage>> {
         let mut command = Command { code: request::POP_MESSAGE, ..Command::default() };
         let header = PopRequest {
             consumer_group: GROUP,
@@ -46,25 +46,25 @@ impl Consumer<'_> {
             ..PopRequest::default()
         };
         header.encode(&mut command.ext);
-        let answer = self.client.ask(self.broker, command).await?;
-        if answer.code != response::SUCCESS {
+        let response = self.client.ask(self.broker, command).await?;
+        if response.code != response::SUCCESS {
             return Ok(Vec::new());
         }
-        let receipts = Receipts::read(&PopResponse::decode(&answer.ext)?, self.broker_name)?;
+        let receipts = Receipts::read(&PopResponse::decode(&response.ext)?, self.broker_name)?;
         let mut popped = Vec::new();
-        for record in records(&answer.body.to_bytes(), BodyCrc::Check) {
+        for record in records(&response.body.to_bytes(), BodyCrc::Check) {
             let record = record?;
             // A retried message carries its handle.
             let handle = record.property(key::POP_CK).map(str::to_owned);
             let handle = handle
                 .or_else(|| Some(receipts.handle(record.topic, record.queue_id, record.queue_offset)?.to_string()));
-            popped.push(Popped { body: String::from_utf8(record.body.to_vec())?, handle: handle.ok_or("no handle")? });
+            popped.push(PoppedMessage { body: String::from_utf8(record.body.to_vec())?, handle: handle.ok_or("no handle")? });
         }
         Ok(popped)
     }
 
     /// Pops until it has `count` messages.
-    async fn take(&self, count: usize, invisible_time: i64) -> Outcome<Vec<Popped>> {
+    async fn pop_exactly(&self, count: usize, invisible_time: i64) -> Outcome<Vec<PoppedMessage>> {
         let (mut popped, deadline) = (Vec::new(), Instant::now() + DEADLINE);
         loop {
             popped.extend(self.pop(count - popped.len(), invisible_time).await?);
@@ -78,7 +78,7 @@ impl Consumer<'_> {
 
     /// Pops and acknowledges exactly these messages, in any order.
     async fn consume(&self, expected: &[&str]) -> Outcome<()> {
-        let mut popped = self.take(expected.len(), DAY_MILLIS).await?;
+        let mut popped = self.pop_exactly(expected.len(), DAY_MILLIS).await?;
         popped.extend(self.pop(32, DAY_MILLIS).await?);
         let (mut found, mut expected) = (bodies(&popped), expected.to_vec());
         found.sort_unstable();
@@ -93,7 +93,7 @@ impl Consumer<'_> {
     /// Sends a message and pops it; returns its handle.
     async fn send_and_pop(&self, body: &str, invisible_time: i64) -> Outcome<String> {
         self.client.send(self.broker, self.topic, body).await?;
-        let mut popped = self.take(1, invisible_time).await?;
+        let mut popped = self.pop_exactly(1, invisible_time).await?;
         assert_eq!(bodies(&popped), [body]);
         Ok(popped.remove(0).handle)
     }
@@ -107,7 +107,7 @@ impl Consumer<'_> {
         self.client.call(self.broker, command).await.map(drop)
     }
 
-    async fn extend(&self, extra_info: &str, invisible_time: i64) -> Outcome<()> {
+    async fn change_invisible_time(&self, extra_info: &str, invisible_time: i64) -> Outcome<()> {
         let handle = Handle::parse(extra_info)?;
         let mut command = Command { code: request::CHANGE_MESSAGE_INVISIBLETIME, ..Command::default() };
         let header = ChangeInvisibleRequest {
@@ -124,7 +124,7 @@ impl Consumer<'_> {
     }
 }
 
-fn bodies(popped: &[Popped]) -> Vec<&str> {
+fn bodies(popped: &[PoppedMessage]) -> Vec<&str> {
     popped.iter().map(|message| message.body.as_str()).collect()
 }
 
@@ -137,9 +137,9 @@ pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<St
     let handle = consumer.send_and_pop("in-flight-with-handle", DAY_MILLIS).await?;
     consumer.ack(&consumer.send_and_pop("acknowledged", DAY_MILLIS).await?).await?;
     consumer.send_and_pop("in-flight", DAY_MILLIS).await?;
-    consumer.extend(&consumer.send_and_pop("extended", 30_000).await?, DAY_MILLIS).await?;
+    consumer.change_invisible_time(&consumer.send_and_pop("extended", 30_000).await?, DAY_MILLIS).await?;
     consumer.send_and_pop("retry-in-flight", 1).await?;
-    let retry = consumer.take(1, DAY_MILLIS).await?;
+    let retry = consumer.pop_exactly(1, DAY_MILLIS).await?;
     assert_eq!(bodies(&retry), ["retry-in-flight"]);
     consumer.send_and_pop("retry-waiting", 1).await?;
     let retry_topic = Handle::parse(&retry[0].handle)?.source.topic(TOPIC, GROUP);
@@ -163,17 +163,17 @@ pub async fn check_waiting_and_ack(client: &Peer, broker: &str, handle: &str) ->
     consumer.ack(handle).await
 }
 
-pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+pub async fn check_delivered(client: &Peer, broker: &str, handles_used: HandlesUsed) -> Outcome<()> {
     let consumer = Consumer { client, broker, broker_name: "any", topic: TOPIC };
     let mut expected = vec!["in-flight", "extended", "retry-in-flight"];
-    if used == Used::No {
+    if handles_used == HandlesUsed::No {
         expected.extend(["in-flight-with-handle", "retry-waiting", "not-popped"]);
     }
     consumer.consume(&expected).await?;
 
     let ordered = Consumer { topic: ORDERED_TOPIC, ..consumer };
     for expected in ["in-flight", "not-popped"] {
-        let popped = ordered.take(1, DAY_MILLIS).await?;
+        let popped = ordered.pop_exactly(1, DAY_MILLIS).await?;
         assert_eq!(bodies(&popped), [expected]);
         ordered.ack(&popped[0].handle).await?;
     }

@@ -4,7 +4,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::{RecallRequest, SendResponse};
 
-use super::{DAY_MILLIS, Used, bodies_with};
+use super::{DAY_MILLIS, HandlesUsed, wait_for_bodies};
 use crate::support::{Outcome, Peer, create_topic_command, send_command};
 
 const TOPIC: &str = "reminders";
@@ -24,9 +24,9 @@ async fn recall(client: &Peer, broker: &str, recall_handle: &str) -> Outcome<()>
 
 /// Sends a timer that is due in a second, and returns the topic's bodies when it has arrived. The wheel has then caught
 /// up, so a timer that is delivered by mistake is among them.
-async fn bodies_until(client: &Peer, broker: &str, marker: &'static str, wanted: &[&str]) -> Outcome<Vec<String>> {
+async fn bodies_after_marker(client: &Peer, broker: &str, marker: &'static str, wanted: &[&str]) -> Outcome<Vec<String>> {
     send(client, broker, marker, 1_000).await?;
-    bodies_with(client, broker, TOPIC, &[wanted, &[marker]].concat()).await
+    wait_for_bodies(client, broker, TOPIC, &[wanted, &[marker]].concat()).await
 }
 
 /// Returns the handle of `recallable`.
@@ -36,19 +36,19 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<String> {
     let handle = send(client, broker, "recallable", DAY_MILLIS).await?;
     send(client, broker, "in-two-days", 2 * DAY_MILLIS).await?;
     send(client, broker, "in-one-day", DAY_MILLIS).await?;
-    assert_eq!(bodies_until(client, broker, "delivered", &[]).await?, ["delivered"]);
+    assert_eq!(bodies_after_marker(client, broker, "delivered", &[]).await?, ["delivered"]);
     Ok(handle)
 }
 
 pub async fn check_waiting_and_recall(client: &Peer, broker: &str, handle: &str) -> Outcome<()> {
     recall(client, broker, handle).await?;
-    assert_eq!(bodies_until(client, broker, "soon", &[]).await?, ["delivered", "soon"]);
+    assert_eq!(bodies_after_marker(client, broker, "soon", &[]).await?, ["delivered", "soon"]);
     Ok(())
 }
 
-pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
-    let second = if used == Used::Yes { "soon" } else { "recallable" };
+pub async fn check_delivered(client: &Peer, broker: &str, handles_used: HandlesUsed) -> Outcome<()> {
+    let second = if handles_used == HandlesUsed::Yes { "soon" } else { "recallable" };
     let expected = ["delivered", second, "in-one-day", "in-two-days", "last"];
-    assert_eq!(bodies_until(client, broker, "last", &expected).await?, expected);
+    assert_eq!(bodies_after_marker(client, broker, "last", &expected).await?, expected);
     Ok(())
 }

@@ -14,7 +14,7 @@ use mqcontainer::protocol::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
 use serde::{Deserialize, Serialize};
 
-use super::{Used, bodies_with};
+use super::{HandlesUsed, wait_for_bodies};
 use crate::support::{DEADLINE, Outcome, Peer, create_topic_command, send_command};
 
 const TOPIC: &str = "payments";
@@ -83,13 +83,13 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<HalfMessage> {
 }
 
 pub async fn check_waiting_and_commit(client: &Peer, broker: &str, handle: &HalfMessage) -> Outcome<()> {
-    assert_eq!(bodies_with(client, broker, TOPIC, &["committed"]).await?, ["committed"]);
+    assert_eq!(wait_for_bodies(client, broker, TOPIC, &["committed"]).await?, ["committed"]);
     client.call(broker, handle.end(TRANSACTION_COMMIT)).await?;
-    assert_eq!(bodies_with(client, broker, TOPIC, &["open-with-handle"]).await?, ["committed", "open-with-handle"]);
+    assert_eq!(wait_for_bodies(client, broker, TOPIC, &["open-with-handle"]).await?, ["committed", "open-with-handle"]);
     Ok(())
 }
 
-pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+pub async fn check_delivered(client: &Peer, broker: &str, handles_used: HandlesUsed) -> Outcome<()> {
     let (committer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
     let clock = Arc::new(SystemClock::new());
     let producer = Client::new(&"producer".into(), &transport, clock, &Tasks::new(), Some(committer.clone()));
@@ -97,10 +97,10 @@ pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome
     producer.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
 
     let expected = ["committed", "open", "open-with-handle"];
-    let mut bodies = bodies_with(client, broker, TOPIC, &expected).await?;
+    let mut bodies = wait_for_bodies(client, broker, TOPIC, &expected).await?;
     bodies.sort();
     assert_eq!(bodies, expected);
     let checked: Vec<String> = committer.0.lock().unwrap().iter().cloned().collect();
-    assert_eq!(checked, if used == Used::Yes { &expected[1..2] } else { &expected[1..] });
+    assert_eq!(checked, if handles_used == HandlesUsed::Yes { &expected[1..2] } else { &expected[1..] });
     Ok(())
 }

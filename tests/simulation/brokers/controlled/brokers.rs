@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use mqcontainer::broker::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
 use mqcontainer::broker::ha::controller_mode::Replica;
 use mqcontainer::config;
 use mqcontainer::env::Disk;
@@ -19,229 +19,229 @@ use mqcontainer::store::{Job, Progress};
 
 use super::links::Links;
 use super::network::Reply;
-use super::watch::Seen;
-use super::{Draws, World, configuration, controllers};
+use super::watch::ObservedState;
+use super::{Scenario, World, parse_config, controllers};
 use crate::brokers::surroundings::offset_search;
-use crate::disk::{Chance, Crash, SimDisk};
+use crate::disk::{SimRng, Crash, SimDisk};
 
 pub struct Broker {
     pub group: usize,
     /// Its number in the group.
-    pub place: usize,
+    pub index_in_group: usize,
     pub config: Arc<config::Broker>,
     pub disk: SimDisk,
     /// No job ends before then.
     pub hangs_until: i64,
     /// What was not synced may be gone at its next start.
-    pub may_have_lost: bool,
-    pub life: Option<Life>,
+    pub may_have_lost_data: bool,
+    pub running: Option<RunningBroker>,
 }
 
-pub struct Life {
+pub struct RunningBroker {
     pub machine: Machine,
     inputs: Inputs,
     replies: BTreeMap<RequestId, Reply>,
     pub links: Links,
-    pub seen: Seen,
+    pub observed: ObservedState,
 }
 
-impl Life {
+impl RunningBroker {
     pub fn replica(&self) -> &Replica {
-        self.machine.core.leadership.replica().unwrap()
+        self.machine.core.ha.replica().unwrap()
     }
 }
 
 impl Broker {
-    pub fn all(draws: &Draws, chance: &mut Chance) -> Vec<Broker> {
-        let addresses: Vec<String> = (0..draws.controllers).map(controllers::address).collect();
-        let Draws { timeout, all_ack, min_in_sync, .. } = draws;
-        let flush = if draws.is_sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+    pub fn from_scenario(scenario: &Scenario, rng: &mut SimRng) -> Vec<Broker> {
+        let addresses: Vec<String> = (0..scenario.controllers).map(controllers::address).collect();
+        let Scenario { heartbeat_timeout: timeout, all_ack, min_in_sync, .. } = scenario;
+        let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let text = format!(
             "[[broker]]\nbrokerName = \"g\"\nstorePathRootDir = \"/g\"\nmaxMessageSize = 4096\nmessageDelayLevel = \"1s\"\n\
              enableControllerMode = true\ncontrollerAddr = {addresses:?}\ncontrollerHeartBeatTimeoutMills = {timeout}\n\
              allAckInSyncStateSet = {all_ack}\nminInSyncReplicas = {min_in_sync}\nflushDiskType = \"{flush}\"\n\
              haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n\
              transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n{}\n",
-            crate::brokers::lite::KEYS
+            crate::brokers::lite::CONFIG_LINES
         );
-        let mut config = configuration(&text).brokers.remove(0);
+        let mut config = parse_config(&text).brokers.remove(0);
         // Small files, so that a run crosses several.
         (config.store.commit_log_file_bytes, config.store.consume_queue_file_bytes) = (16 << 10, 20 * 64);
         (config.store.index.hash_slots, config.store.index.entries) = (100, 400);
-        let one = |(group, place): (usize, usize)| {
+        let new_broker = |(group, index_in_group): (usize, usize)| {
             let mut config = config.clone();
             config.identity.name = format!("g{group}");
-            config.controller_mode.as_mut().unwrap().is_learner = place == 3;
-            let (config, disk) = (Arc::new(config), SimDisk::new(chance.next()));
-            Broker { group, place, config, disk, hangs_until: 0, may_have_lost: false, life: None }
+            config.controller_mode.as_mut().unwrap().is_learner = index_in_group == 3;
+            let (config, disk) = (Arc::new(config), SimDisk::new(rng.next()));
+            Broker { group, index_in_group, config, disk, hangs_until: 0, may_have_lost_data: false, running: None }
         };
-        let places =
-            draws.groups.iter().enumerate().flat_map(|(group, size)| (0..*size).map(move |place| (group, place)));
-        places.map(one).collect()
+        let positions =
+            scenario.groups.iter().enumerate().flat_map(|(group, size)| (0..*size).map(move |index_in_group| (group, index_in_group)));
+        positions.map(new_broker).collect()
     }
 }
 
 /// What a turn leaves to the world.
 #[derive(Default)]
-struct Wishes {
+struct TurnEffects {
     actions: Vec<Action>,
     jobs: Vec<Job>,
     /// What must be on disk before the tables of this turn.
-    before_tables: Vec<Before>,
+    before_persist: Vec<PrePersistHook>,
 }
 
-impl Host for Wishes {
-    fn write<T>(&mut self, _: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
+impl Host for TurnEffects {
+    fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
         (work(), Duration::ZERO)
     }
 
-    fn act(&mut self, _: &Core, action: Action) {
+    fn execute(&mut self, _: &Core, action: Action) {
         self.actions.push(match action {
             Action::FindOffsets { search } => Action::Scan(offset_search(*search)),
             action => action,
         });
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<Before>) {
-        self.before_tables.extend(before);
+    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+        self.before_persist.extend(before);
         self.actions.push(Action::Persist { file, content });
     }
 
-    fn run(&mut self, job: Job) {
+    fn submit_job(&mut self, job: Job) {
         self.jobs.push(job);
     }
 }
 
 impl World {
-    pub fn life(&mut self, broker: usize) -> &mut Life {
-        self.brokers[broker].life.as_mut().unwrap()
+    pub fn running_broker(&mut self, broker: usize) -> &mut RunningBroker {
+        self.brokers[broker].running.as_mut().unwrap()
     }
 
     pub fn open_broker(&mut self, process: usize) {
-        let (now, seed) = (self.clock(process), self.chance.next());
-        let moves = if self.draws.moves { self.processes[process].life } else { 0 };
+        let (now, seed) = (self.clock(process), self.rng.next());
+        let port_offset = if self.scenario.changes_address { self.processes[process].incarnation } else { 0 };
         let broker = &mut self.brokers[process];
-        Arc::make_mut(&mut broker.config).ports.main = u16::try_from(10_000 + 1_000 * process as u64 + moves).unwrap();
+        Arc::make_mut(&mut broker.config).ports.main = u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
         self.processes[process].address = broker.config.client_endpoint();
         broker.disk.fail_syncs(0);
         broker.disk.fail_writes(0);
         let disk: Arc<dyn Disk> = Arc::new(broker.disk.clone());
         let (store, core) = mqcontainer::broker::open(&broker.config, &disk, now, seed, &Progress::default()).unwrap();
-        let (machine, (inputs, replies, seen)) = (Machine::new(store, core), Default::default());
+        let (machine, (inputs, replies, observed)) = (Machine::new(store, core), Default::default());
         let links = Links::new(&broker.config, machine.log_state(), now.steady);
-        broker.life = Some(Life { machine, inputs, replies, links, seen });
-        self.note_losses(process);
+        broker.running = Some(RunningBroker { machine, inputs, replies, links, observed });
+        self.check_losses_after_restart(process);
     }
 
-    pub fn tell_broker(&mut self, broker: usize, input: Input) {
-        self.life(broker).inputs.push(input);
-        let pause = self.below(self.draws.turn_pause);
+    pub fn push_broker_input(&mut self, broker: usize, input: Input) {
+        self.running_broker(broker).inputs.push(input);
+        let pause = self.random_below(self.scenario.turn_pause);
         self.wake(broker, pause);
     }
 
-    pub fn ask_broker(&mut self, broker: usize, command: Command, reply: Reply) {
-        let id = RequestId(self.number());
-        self.life(broker).replies.insert(id, reply);
+    pub fn request_broker(&mut self, broker: usize, command: Command, reply: Reply) {
+        let id = RequestId(self.next_id());
+        self.running_broker(broker).replies.insert(id, reply);
         let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 1).into() };
-        self.tell_broker(broker, Input::Event(Event::Request { id, client, command }));
+        self.push_broker_input(broker, Input::Event(Event::Request { id, client, command }));
     }
 
     pub fn broker_turn(&mut self, broker: usize) {
-        let (now, mut wishes) = (self.clock(broker), Wishes::default());
-        let Life { machine, inputs, links, .. } = self.life(broker);
-        machine.turn(now, 1, inputs, &mut wishes);
+        let (now, mut effects) = (self.clock(broker), TurnEffects::default());
+        let RunningBroker { machine, inputs, links, .. } = self.running_broker(broker);
+        machine.turn(now, 1, inputs, &mut effects);
         links.log = machine.log_state();
         let (failure, deadline) = (machine.take_failure(), machine.next_deadline());
-        self.look_at(broker);
-        for before in wishes.before_tables {
+        self.check_invariants(broker);
+        for before in effects.before_persist {
             // It writes only after the deletion of a topic, and disks do not fail in the worlds that have those.
             before(&self.brokers[broker].disk).unwrap();
         }
-        wishes.actions.into_iter().for_each(|action| self.act(broker, action));
-        for job in wishes.jobs {
-            self.on_disk(broker, move |disk| Input::Job(job.run(disk)));
+        effects.actions.into_iter().for_each(|action| self.execute_action(broker, action));
+        for job in effects.jobs {
+            self.run_disk_job(broker, move |disk| Input::Job(job.run(disk)));
         }
         if let Some(reason) = failure {
-            assert!(self.brokers[broker].disk.errors() > 0, "broker {broker} fails with a good disk: {reason}");
-            self.met("lives ended by their disk");
-            self.end(broker, Crash::Process);
-        } else if self.life(broker).replica().has_left() {
-            self.met("stops in order");
-            self.end(broker, Crash::Process);
+            assert!(self.brokers[broker].disk.error_count() > 0, "broker {broker} fails with a good disk: {reason}");
+            self.record_coverage("lives ended by their disk");
+            self.crash_process(broker, Crash::Process);
+        } else if self.running_broker(broker).replica().is_ready_to_stop() {
+            self.record_coverage("stops in order");
+            self.crash_process(broker, Crash::Process);
         } else {
             self.wake_at(broker, deadline);
             self.run_links(broker);
         }
     }
 
-    fn act(&mut self, broker: usize, action: Action) {
+    fn execute_action(&mut self, broker: usize, action: Action) {
         let config = Arc::clone(&self.brokers[broker].config);
         match action {
             Action::Reply { to, response } => {
-                self.life(broker).replies.remove(&to).expect("one answer")(self, response)
+                self.running_broker(broker).replies.remove(&to).expect("one answer")(self, response)
             }
             Action::CallMember { address, command, timeout_millis, then } => {
-                self.call_for(broker, (&address, command, timeout_millis.cast_signed()), then);
+                self.call_member(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
             Action::SaveEpochs { content } => {
-                self.write(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved { result });
+                self.write_file(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved { result });
             }
             Action::SaveReplicaFile { file, path, content } => {
-                self.write(broker, path, content.map(Vec::from), move |result| Event::ReplicaFileSaved {
+                self.write_file(broker, path, content.map(Vec::from), move |result| Event::ReplicaFileSaved {
                     file,
                     result,
                 });
             }
             Action::Persist { file, content } => {
                 let path = config.store.config_dir().join(file.file_name());
-                self.write(broker, path, Some(content), move |result| Event::Persisted { file, result });
+                self.write_file(broker, path, Some(content), move |result| Event::Persisted { file, result });
             }
-            Action::Push { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.checked(&command),
+            Action::NotifyClient { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.on_transaction_check(&command),
             Action::Scan(scan) => {
-                let view = self.life(broker).machine.store.view();
-                self.on_disk(broker, move |_| Input::Event(scan.run(&view)));
+                let view = self.running_broker(broker).machine.store.view();
+                self.run_disk_job(broker, move |_| Input::Event(scan.run(&view)));
             }
             _ => {}
         }
     }
 
-    fn call_for(&mut self, broker: usize, (address, mut command, timeout): (&str, Command, i64), then: AfterCall) {
-        let heard = move |world: &mut World, answer: Option<Command>| {
-            let answer = answer.ok_or_else(|| "no answer".to_owned());
-            world.tell_broker(broker, Input::Event(Event::Called { then, answer }));
+    fn call_member(&mut self, broker: usize, (address, mut command, timeout): (&str, Command, i64), then: AfterCall) {
+        let on_result = move |world: &mut World, response: Option<Command>| {
+            let response = response.ok_or_else(|| "no answer".to_owned());
+            world.push_broker_input(broker, Input::Event(Event::CallCompleted { then, response }));
         };
         match self.tamper(address, &mut command) {
-            None => self.call(broker, (address, command, timeout), heard),
-            forged => heard(self, forged),
+            None => self.call(broker, (address, command, timeout), on_result),
+            forged => on_result(self, forged),
         }
     }
 
-    fn write(
+    fn write_file(
         &mut self,
         broker: usize,
         path: PathBuf,
         content: Option<Vec<u8>>,
         then: impl FnOnce(Result<(), String>) -> Event + 'static,
     ) {
-        self.on_disk(broker, move |disk| {
+        self.run_disk_job(broker, move |disk| {
             let done = content.map_or_else(|| disk.remove(&path), |content| disk.replace(&path, &content, None));
             Input::Event(then(done.map_err(|error| error.to_string())))
         });
     }
 
     /// What the I/O pool does. The power may fail in the midst of it, most of all while a log is cut back.
-    fn on_disk(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
-        let takes = (self.brokers[broker].hangs_until - self.now).max(1) + self.below(self.draws.write_millis);
+    fn run_disk_job(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
+        let latency = (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.write_millis);
         let step = move |world: &mut World| {
-            let (disk, is_cutting) = (world.brokers[broker].disk.clone(), world.life(broker).links.is_cutting());
-            if world.is_faulty() && world.below(if is_cutting { 5 } else { 1_000 }) == 0 {
-                disk.end_within(world.chance.below(6), |disk| drop(work(disk)));
-                world.met(if is_cutting { "crashes within a cut" } else { "crashes within a job" });
-                return world.end(broker, Crash::Power);
+            let (disk, is_truncating) = (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
+            if world.is_fault_phase() && world.random_below(if is_truncating { 5 } else { 1_000 }) == 0 {
+                disk.crash_after_changes(world.rng.below(6), |disk| drop(work(disk)));
+                world.record_coverage(if is_truncating { "crashes within a cut" } else { "crashes within a job" });
+                return world.crash_process(broker, Crash::Power);
             }
-            world.tell_broker(broker, work(&disk));
+            world.push_broker_input(broker, work(&disk));
         };
-        self.in_life(self.who(broker), takes, Box::new(step));
+        self.schedule_for_process(self.process_ref(broker), latency, Box::new(step));
     }
 }

@@ -11,43 +11,43 @@ use super::World;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A replica that has lost its power does not say so.
-    HideDoubt,
+    HideLogLoss,
     /// A master takes the promises of its slaves for granted, and so writes without a lease.
     NoLease,
     /// A master is alone in its set before the Controller knows.
-    ShrinkUnagreed,
+    ShrinkWithoutController,
     /// A closed connection is taken for the end of a process.
-    ClosedIsDead,
+    TreatDisconnectAsExit,
     /// A Controller answers without its disk.
-    ControllerForgets,
+    ControllerSkipsSave,
     /// A slave with SYNC_FLUSH reports what is not on its disk.
     ReportBeforeFlush,
     /// A slave keeps what its master has not.
-    SkipCut,
+    SkipTruncation,
 }
 
 impl World {
     /// Changes what a broker asks, or answers in the place of whoever is asked.
     pub fn tamper(&mut self, address: &str, command: &mut Command) -> Option<Command> {
-        let mut answer = Command::default();
+        let mut response = Command::default();
         match (self.bug?, command.code) {
-            (Bug::HideDoubt, request::BROKER_HEARTBEAT) => {
+            (Bug::HideLogLoss, request::BROKER_HEARTBEAT) => {
                 ReplicaReport { in_doubt: false, ..ReplicaReport::decode(&command.ext).ok()? }.encode(&mut command.ext);
                 return None;
             }
             (Bug::NoLease, request::EXCHANGE_BROKER_HA_INFO) => {
                 let greeting = ReplicaGreeting::decode(&command.ext).ok().filter(|greeting| greeting.promise)?;
-                let broker_id = self.brokers[self.process_at(address)?].life.as_ref()?.replica().id()?;
-                ReplicaGreeting { broker_id, ..greeting }.encode(&mut answer.ext);
+                let broker_id = self.brokers[self.process_at(address)?].running.as_ref()?.replica().id()?;
+                ReplicaGreeting { broker_id, ..greeting }.encode(&mut response.ext);
             }
-            (Bug::ShrinkUnagreed, request::CONTROLLER_ALTER_SYNC_STATE_SET) => {
+            (Bug::ShrinkWithoutController, request::CONTROLLER_ALTER_SYNC_STATE_SET) => {
                 let set = json::from_java::<SyncStateSet>(&command.body.to_bytes()).ok();
                 let mut set = set.filter(|set| set.sync_state_set.len() == 1)?;
                 set.sync_state_set_epoch += 1;
-                answer.body = json::to_java(&set).into();
+                response.body = json::to_java(&set).into();
             }
             _ => return None,
         }
-        Some(answer)
+        Some(response)
     }
 }

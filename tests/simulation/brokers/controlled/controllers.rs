@@ -4,8 +4,8 @@ use mqcontainer::config;
 use mqcontainer::controller::{Input, Machine, Output, ProbeId};
 use mqcontainer::protocol::command::Command;
 
-use super::network::{Reply, connection};
-use super::{Bug, Draws, World, configuration};
+use super::network::{Reply, connection_id};
+use super::{Bug, Scenario, World, parse_config};
 
 pub struct Controller {
     config: config::Controller,
@@ -14,28 +14,28 @@ pub struct Controller {
     inputs: Vec<Input<Reply>>,
 }
 
-pub fn address(number: usize) -> String {
-    format!("127.0.0.1:{}", 9_800 + number)
+pub fn address(index: usize) -> String {
+    format!("127.0.0.1:{}", 9_800 + index)
 }
 
 impl Controller {
-    pub fn all(draws: &Draws) -> Vec<Controller> {
+    pub fn from_scenario(scenario: &Scenario) -> Vec<Controller> {
         let peers: Vec<String> =
-            (0..draws.controllers).map(|number| format!("n{number}-{}", address(number))).collect();
-        let one = |number| {
+            (0..scenario.controllers).map(|index| format!("n{index}-{}", address(index))).collect();
+        let new_controller = |index| {
             let text = format!(
-                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{number}\"\n\
+                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"\n\
                  controllerHeartBeatTimeoutMills = {}\n",
-                draws.timeout
+                scenario.heartbeat_timeout
             );
             Controller {
-                config: configuration(&text).controller.unwrap(),
+                config: parse_config(&text).controller.unwrap(),
                 file: None,
                 machine: None,
                 inputs: Vec::new(),
             }
         };
-        (0..draws.controllers).map(one).collect()
+        (0..scenario.controllers).map(new_controller).collect()
     }
 }
 
@@ -45,30 +45,30 @@ impl World {
     }
 
     pub fn open_controller(&mut self, process: usize) {
-        let (now, seed) = (self.clock(process).steady, self.chance.next());
+        let (now, seed) = (self.clock(process).steady, self.rng.next());
         self.processes[process].address = address(process - self.brokers.len());
         let Controller { config, file, machine, inputs } = self.controller(process);
         *machine = Some(Machine::open(config.clone(), file.as_deref(), now, seed).unwrap());
         inputs.clear();
     }
 
-    fn tell_controller(&mut self, process: usize, input: Input<Reply>) {
+    fn push_controller_input(&mut self, process: usize, input: Input<Reply>) {
         self.controller(process).inputs.push(input);
         self.wake(process, 1);
     }
 
-    pub fn ask_controller(&mut self, process: usize, connection: u64, command: Command, reply: Reply) {
-        self.tell_controller(process, Input::Request { connection, command, reply });
+    pub fn request_controller(&mut self, process: usize, connection: u64, command: Command, reply: Reply) {
+        self.push_controller_input(process, Input::Request { connection, command, reply });
     }
 
     /// The Controllers see the connections of a process end.
-    pub fn hang_up(&mut self, process: usize) {
-        let connection = connection(self.who(process));
+    pub fn close_controller_connections(&mut self, process: usize) {
+        let connection = connection_id(self.process_ref(process));
         for to in (self.brokers.len()..self.processes.len()).filter(|to| *to != process) {
-            self.carry(
+            self.send_in_order(
                 process,
-                self.who(to),
-                Box::new(move |world| world.tell_controller(to, Input::Closed { connection })),
+                self.process_ref(to),
+                Box::new(move |world| world.push_controller_input(to, Input::Closed { connection })),
             );
         }
     }
@@ -80,8 +80,8 @@ impl World {
         let deadline = machine.next_deadline();
         for output in outputs {
             match output {
-                Output::Answer { reply, command } => reply(self, command),
-                Output::Tell { address, command } | Output::Notify { address, command } => {
+                Output::Respond { reply, command } => reply(self, command),
+                Output::SendToPeer { address, command } | Output::Notify { address, command } => {
                     self.notify(process, &address, command)
                 }
                 Output::Probe { address, probe } => self.probe(process, &address, probe),
@@ -94,23 +94,23 @@ impl World {
 
     fn probe(&mut self, from: usize, address: &str, probe: ProbeId) {
         let Some(to) = self.process_at(address) else { return };
-        let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::ClosedIsDead);
-        if is_refused && !self.processes[to].is_dark && !self.is_cut(from, to) && !self.is_cut(to, from) {
-            self.met("ends known for certain");
-            self.carry(
+        let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::TreatDisconnectAsExit);
+        if is_refused && !self.processes[to].is_powered_off && !self.is_partitioned(from, to) && !self.is_partitioned(to, from) {
+            self.record_coverage("ends known for certain");
+            self.send_in_order(
                 to,
-                self.who(from),
-                Box::new(move |world| world.tell_controller(from, Input::Refused { probe })),
+                self.process_ref(from),
+                Box::new(move |world| world.push_controller_input(from, Input::ProbeRefused { probe })),
             );
         }
     }
 
     /// The process may end before the file is there, or before it knows.
     fn save(&mut self, process: usize, content: Vec<u8>) {
-        let (who, takes) = (self.who(process), 1 + self.below(self.draws.write_millis));
-        if self.bug != Some(Bug::ControllerForgets) {
-            self.in_life(who, takes, Box::new(move |world| world.controller(process).file = Some(content)));
+        let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.write_millis));
+        if self.bug != Some(Bug::ControllerSkipsSave) {
+            self.schedule_for_process(process_ref, latency, Box::new(move |world| world.controller(process).file = Some(content)));
         }
-        self.in_life(who, takes + 2, Box::new(move |world| world.tell_controller(process, Input::Saved(Ok(())))));
+        self.schedule_for_process(process_ref, latency + 2, Box::new(move |world| world.push_controller_input(process, Input::Saved(Ok(())))));
     }
 }

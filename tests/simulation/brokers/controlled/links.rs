@@ -9,18 +9,18 @@ use mqcontainer::broker::link_options;
 use mqcontainer::config;
 use mqcontainer::protocol::codes::own;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ha::{Dialect, Head, Hello, LeaderInfo, Report, Welcome};
+use mqcontainer::protocol::ha::{Dialect, TransferHeader, Hello, LeaderInfo, Report, Welcome};
 use mqcontainer::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 use mqcontainer::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer::protocol::raft::Term;
-use mqcontainer::replication::Incoming;
+use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::{Follower, Step};
 use mqcontainer::replication::progress::{Replica, Session, SessionId};
 use mqcontainer::replication::sender::{LogState, Sender, Step as Sends};
-use mqcontainer::store::Patience;
+use mqcontainer::store::ReadMode;
 
-use super::{Bug, Who, World};
+use super::{Bug, ProcessRef, World};
 
 /// Bytes of a frame at the most, so that records are cut anywhere.
 const FRAME_BYTES: usize = 700;
@@ -30,13 +30,13 @@ pub struct Links {
     pub log: LogState,
     master: Option<(Term, String)>,
     follower: Follower,
-    up: Option<Uplink>,
-    down: BTreeMap<u64, Downlink>,
+    uplink: Option<Uplink>,
+    downlinks: BTreeMap<u64, Downlink>,
 }
 
 struct Uplink {
     id: u64,
-    to: Who,
+    to: ProcessRef,
     term: Term,
     stage: Stage,
 }
@@ -44,21 +44,21 @@ struct Uplink {
 enum Stage {
     Open,
     /// Back to there, and how many frames the log had refused before.
-    Cutting(Welcome, PhysicalOffset, u64),
-    Adopting(Welcome),
+    Truncating(Welcome, PhysicalOffset, u64),
+    AdoptingEpochs(Welcome),
 }
 
 struct Downlink {
-    to: Who,
+    to: ProcessRef,
     sender: Sender,
     /// Who it is, until the broker has been told.
     unannounced: Option<Replica>,
 }
 
-enum Carried {
+enum LinkMessage {
     Hello(Hello, Replica),
     Welcome(Welcome),
-    Frame(Head, Bytes),
+    Frame(TransferHeader, Bytes),
     Report(Report),
     End,
 }
@@ -66,117 +66,117 @@ enum Carried {
 impl Links {
     pub fn new(config: &config::Broker, log: LogState, now: Moment) -> Links {
         let follower = Follower::new(link_options(config), BrokerId(0), now);
-        Links { log, master: None, follower, up: None, down: BTreeMap::new() }
+        Links { log, master: None, follower, uplink: None, downlinks: BTreeMap::new() }
     }
 
-    pub fn is_cutting(&self) -> bool {
-        matches!(self.up, Some(Uplink { stage: Stage::Cutting(..), .. }))
+    pub fn is_truncating(&self) -> bool {
+        matches!(self.uplink, Some(Uplink { stage: Stage::Truncating(..), .. }))
     }
 
     fn ids(&self) -> Vec<u64> {
-        self.down.keys().copied().chain(self.up.as_ref().map(|up| up.id)).collect()
+        self.downlinks.keys().copied().chain(self.uplink.as_ref().map(|up| up.id)).collect()
     }
 }
 
 impl World {
-    fn put(&mut self, from: usize, (to, id): (Who, u64), carried: Carried) {
-        let sender = self.who(from);
-        let arrive = move |world: &mut World| {
-            if world.arrive(to.0, (sender, id), carried).is_none() {
-                world.close(to.0, id);
+    fn send_link_message(&mut self, from: usize, (to, id): (ProcessRef, u64), message: LinkMessage) {
+        let sender = self.process_ref(from);
+        let deliver = move |world: &mut World| {
+            if world.on_link_message(to.0, (sender, id), message).is_none() {
+                world.close_link(to.0, id);
             }
             world.run_links(to.0);
         };
-        self.carry(from, to, Box::new(arrive));
+        self.send_in_order(from, to, Box::new(deliver));
     }
 
-    fn hand(&mut self, broker: usize, incoming: Incoming) {
-        self.tell_broker(broker, Input::Link(incoming));
+    fn push_link_input(&mut self, broker: usize, incoming: LinkEvent) {
+        self.push_broker_input(broker, Input::Replication(incoming));
     }
 
     pub fn follow(&mut self, broker: usize, master: Option<(Term, String)>) {
-        let (now, links) = (self.clock(broker).steady, &mut self.life(broker).links);
+        let (now, links) = (self.clock(broker).steady, &mut self.running_broker(broker).links);
         if links.master != master {
             links.master = master;
             self.close_links(broker);
-            self.life(broker).links.follower.leader_changed(now);
+            self.running_broker(broker).links.follower.on_leader_changed(now);
         }
     }
 
     pub fn close_links(&mut self, broker: usize) {
-        self.life(broker).links.ids().into_iter().for_each(|id| self.close(broker, id));
+        self.running_broker(broker).links.ids().into_iter().for_each(|id| self.close_link(broker, id));
     }
 
-    fn close(&mut self, broker: usize, id: u64) {
-        let (now, links) = (self.clock(broker).steady, &mut self.life(broker).links);
-        let (to, news) = match (links.down.remove(&id), links.up.take_if(|up| up.id == id)) {
-            (Some(down), _) => (down.to, Incoming::Closed { session: SessionId(id) }),
+    fn close_link(&mut self, broker: usize, id: u64) {
+        let (now, links) = (self.clock(broker).steady, &mut self.running_broker(broker).links);
+        let (to, incoming) = match (links.downlinks.remove(&id), links.uplink.take_if(|up| up.id == id)) {
+            (Some(down), _) => (down.to, LinkEvent::Closed { session: SessionId(id) }),
             (_, Some(up)) => {
-                links.follower.lost(now);
-                (up.to, Incoming::Parted { leader: String::new(), reason: String::new(), has_moved: false })
+                links.follower.on_disconnected(now);
+                (up.to, LinkEvent::Disconnected { leader: String::new(), reason: String::new(), leader_changed: false })
             }
             (None, None) => return,
         };
-        self.hand(broker, news);
-        self.put(broker, (to, id), Carried::End);
+        self.push_link_input(broker, incoming);
+        self.send_link_message(broker, (to, id), LinkMessage::End);
     }
 
     /// `None` ends the link.
-    fn arrive(&mut self, broker: usize, (from, id): (Who, u64), carried: Carried) -> Option<()> {
+    fn on_link_message(&mut self, broker: usize, (from, id): (ProcessRef, u64), message: LinkMessage) -> Option<()> {
         let (now, options) = (self.clock(broker).steady, link_options(&self.brokers[broker].config));
-        let Links { log, follower, up, down, .. } = &mut self.life(broker).links;
+        let Links { log, follower, uplink: up, downlinks: down, .. } = &mut self.running_broker(broker).links;
         let up = up.as_mut().filter(|up| up.id == id);
-        match carried {
-            Carried::End => return None,
-            Carried::Hello(hello, _) if !log.leads || log.term != hello.term => {
-                self.put(broker, (from, id), Carried::End)
+        match message {
+            LinkMessage::End => return None,
+            LinkMessage::Hello(hello, _) if !log.accepts_followers || log.term != hello.term => {
+                self.send_link_message(broker, (from, id), LinkMessage::End)
             }
-            Carried::Hello(Hello { term, .. }, replica) => {
+            LinkMessage::Hello(Hello { term, .. }, replica) => {
                 let sender = Sender::new(options, Dialect::Ours, term, now);
                 down.insert(id, Downlink { to: from, sender, unannounced: Some(replica) });
-                let reign = term.map(|term| LeaderInfo { term, requests: ([127, 0, 0, 1], options.port).into() });
-                let welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign };
-                self.put(broker, (from, id), Carried::Welcome(welcome));
+                let leader_info = term.map(|term| LeaderInfo { term, requests: ([127, 0, 0, 1], options.port).into() });
+                let welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info };
+                self.send_link_message(broker, (from, id), LinkMessage::Welcome(welcome));
             }
-            Carried::Report(report) => {
+            LinkMessage::Report(report) => {
                 let (link, session) = (down.get_mut(&id)?, SessionId(id));
-                let end = link.sender.reported(now, report, log).ok()?;
-                let news = link.unannounced.take().map_or(Incoming::Reported { session, end }, |replica| {
-                    let about =
-                        Session { replica, remote: None, since: now, began: end, acknowledged: end, term: log.term };
-                    Incoming::Opened { session, about, traffic: Arc::default() }
+                let end = link.sender.on_report(now, report, log).ok()?;
+                let incoming = link.unannounced.take().map_or(LinkEvent::Reported { session, end }, |replica| {
+                    let session_info =
+                        Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term: log.term };
+                    LinkEvent::Opened { session, info: session_info, traffic: Arc::default() }
                 });
-                self.hand(broker, news);
+                self.push_link_input(broker, incoming);
             }
-            Carried::Welcome(welcome) => {
+            LinkMessage::Welcome(welcome) => {
                 let up = up?;
-                let (cut, term) = (follower.welcomed(now, &welcome, log).ok()?.cut, Some(up.term));
-                up.stage = Stage::Cutting(welcome, cut.unwrap_or(log.end), log.refused);
-                if let Some(to) = cut.filter(|_| self.bug != Some(Bug::SkipCut)) {
-                    self.met("logs cut back");
-                    self.tell(|| format!("broker {broker} cuts back to {to}"));
-                    self.hand(broker, Incoming::Cut { to, term });
+                let (truncate_to, term) = (follower.on_welcome(now, &welcome, log).ok()?.truncate_to, Some(up.term));
+                up.stage = Stage::Truncating(welcome, truncate_to.unwrap_or(log.end), log.rejected_frames);
+                if let Some(to) = truncate_to.filter(|_| self.bug != Some(Bug::SkipTruncation)) {
+                    self.record_coverage("logs cut back");
+                    self.trace(|| format!("broker {broker} cuts back to {to}"));
+                    self.push_link_input(broker, LinkEvent::Truncate { to, term });
                 }
             }
-            Carried::Frame(head, bytes) => {
+            LinkMessage::Frame(head, bytes) => {
                 let term = up?.term;
-                follower.frame(now, &head).ok()?;
-                let news = match head.confirms() {
-                    Some(end) => Incoming::Confirmed { term, end },
-                    None if bytes.is_empty() => Incoming::Heard,
-                    None => Incoming::Received { epoch: head.epoch, at: head.at, bytes, term: Some(term) },
+                follower.on_frame(now, &head).ok()?;
+                let incoming = match head.confirms() {
+                    Some(end) => LinkEvent::Confirmed { term, end },
+                    None if bytes.is_empty() => LinkEvent::Heartbeat,
+                    None => LinkEvent::Received { epoch: head.epoch, at: head.at, bytes, term: Some(term) },
                 };
-                self.hand(broker, news);
+                self.push_link_input(broker, incoming);
             }
         }
         Some(())
     }
 
     pub fn run_links(&mut self, broker: usize) {
-        for id in self.life(broker).links.ids() {
-            let is_down = self.life(broker).links.down.contains_key(&id);
-            if if is_down { self.send_log(broker, id) } else { self.copy_log(broker) }.is_none() {
-                self.close(broker, id);
+        for id in self.running_broker(broker).links.ids() {
+            let is_down = self.running_broker(broker).links.downlinks.contains_key(&id);
+            if if is_down { self.send_log(broker, id) } else { self.replicate_log(broker) }.is_none() {
+                self.close_link(broker, id);
             }
         }
         self.connect(broker);
@@ -184,18 +184,18 @@ impl World {
 
     fn send_log(&mut self, broker: usize, id: u64) -> Option<()> {
         loop {
-            let (now, life) = (self.clock(broker).steady, self.life(broker));
-            let Downlink { to, sender, .. } = life.links.down.get_mut(&id)?;
+            let (now, running) = (self.clock(broker).steady, self.running_broker(broker));
+            let Downlink { to, sender, .. } = running.links.downlinks.get_mut(&id)?;
             let link = (*to, id);
-            if let Some(head) = sender.confirmation(now, &life.links.log) {
-                self.put(broker, link, Carried::Frame(head, Bytes::new()));
+            if let Some(head) = sender.confirmation(now, &running.links.log) {
+                self.send_link_message(broker, link, LinkMessage::Frame(head, Bytes::new()));
                 continue;
             }
-            let (epoch, at, body) = match sender.step(now, &life.links.log).ok()? {
+            let (epoch, at, body) = match sender.step(now, &running.links.log).ok()? {
                 Sends::Send { epoch, at, max } => (
                     epoch,
                     at,
-                    life.machine.store.view().log_bytes(at, max.min(FRAME_BYTES), Patience::MayBlock).ok()??,
+                    running.machine.store.view().log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking).ok()??,
                 ),
                 Sends::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),
                 Sends::Wait { until } => {
@@ -203,37 +203,37 @@ impl World {
                     return Some(());
                 }
             };
-            sender.sent(now, body.len());
-            self.put(broker, link, Carried::Frame(Head { epoch, at, length: body.len() }, body));
+            sender.on_sent(now, body.len());
+            self.send_link_message(broker, link, LinkMessage::Frame(TransferHeader { epoch, at, length: body.len() }, body));
         }
     }
 
     /// Cuts back first, then takes the epochs over, then reports.
-    fn copy_log(&mut self, broker: usize) -> Option<()> {
+    fn replicate_log(&mut self, broker: usize) -> Option<()> {
         let (now, bug) = (self.clock(broker).steady, self.bug);
-        let Links { log, follower, up, .. } = &mut self.life(broker).links;
+        let Links { log, follower, uplink: up, .. } = &mut self.running_broker(broker).links;
         let up = up.as_mut()?;
         let (link, term) = ((up.to, up.id), up.term);
         if bug == Some(Bug::ReportBeforeFlush) {
             log.durable = log.end;
         }
         match &up.stage {
-            Stage::Cutting(_, to, refused) if log.end < *to || log.refused != *refused => return None,
-            Stage::Cutting(welcome, to, _) if log.end == *to => {
+            Stage::Truncating(_, to, refused) if log.end < *to || log.rejected_frames != *refused => return None,
+            Stage::Truncating(welcome, to, _) if log.end == *to => {
                 let epochs = Epochs::new(welcome.epochs.iter().copied());
-                up.stage = Stage::Adopting(welcome.clone());
-                self.hand(broker, Incoming::Adopt { epochs, term: Some(term) });
+                up.stage = Stage::AdoptingEpochs(welcome.clone());
+                self.push_link_input(broker, LinkEvent::AdoptEpochs { epochs, term: Some(term) });
             }
-            Stage::Adopting(welcome) if log.epochs_saved && log.epochs.list() == welcome.epochs => {
-                let (end, reign) = (welcome.end, welcome.reign);
+            Stage::AdoptingEpochs(welcome) if log.epochs_saved && log.epochs.list() == welcome.epochs => {
+                let (end, leader_info) = (welcome.end, welcome.reign);
                 up.stage = Stage::Open;
-                self.hand(broker, Incoming::Compared { term, end });
-                self.hand(broker, Incoming::Following { leader: String::new(), dialect: Dialect::Ours, reign });
+                self.push_link_input(broker, LinkEvent::LogsCompared { term, end });
+                self.push_link_input(broker, LinkEvent::Following { leader: String::new(), dialect: Dialect::Ours, leader_info });
                 self.watch_tables(broker, link.1, WatchTablesResponse::default());
             }
-            Stage::Cutting(..) | Stage::Adopting(_) => {}
+            Stage::Truncating(..) | Stage::AdoptingEpochs(_) => {}
             Stage::Open => match follower.step(now, log).ok()? {
-                Step::Report(report) => self.put(broker, link, Carried::Report(report)),
+                Step::Report(report) => self.send_link_message(broker, link, LinkMessage::Report(report)),
                 Step::Wait { until } => self.wake_at(broker, until),
                 Step::Connect => unreachable!("the link stands"),
             },
@@ -243,35 +243,35 @@ impl World {
 
     fn connect(&mut self, broker: usize) {
         let now = self.clock(broker).steady;
-        let Links { master: Some(master), up: None, follower, log, .. } = &mut self.life(broker).links else { return };
+        let Links { master: Some(master), uplink: None, follower, log, .. } = &mut self.running_broker(broker).links else { return };
         if let Ok(Step::Wait { until }) = follower.step(now, log) {
             return self.wake_at(broker, until);
         }
         let (term, address) = master.clone();
-        let to = self.process_at(&address).filter(|to| self.processes[*to].is_up).map(|to| self.who(to));
-        let (id, Links { up, follower, log, .. }) = (self.number(), &mut self.life(broker).links);
-        let Some(to) = to else { return follower.lost(now) };
-        follower.turn_to(Some(term));
+        let to = self.process_at(&address).filter(|to| self.processes[*to].is_up).map(|to| self.process_ref(to));
+        let (id, Links { uplink: up, follower, log, .. }) = (self.next_id(), &mut self.running_broker(broker).links);
+        let Some(to) = to else { return follower.on_disconnected(now) };
+        follower.set_term(Some(term));
         *up = Some(Uplink { id, to, term, stage: Stage::Open });
-        let hello = follower.connected(now, log);
-        let replica = if log.controlled.unwrap().is_learner { Replica::Learner } else { Replica::Broker };
-        self.put(broker, (to, id), Carried::Hello(hello, replica(hello.broker)));
+        let hello = follower.on_connected(now, log);
+        let replica = if log.controller_mode.unwrap().is_learner { Replica::Learner } else { Replica::Broker };
+        self.send_link_message(broker, (to, id), LinkMessage::Hello(hello, replica(hello.broker)));
     }
 
     /// Says that it has the tables that it was told of, for as long as the link stands.
-    fn watch_tables(&mut self, broker: usize, link: u64, told: WatchTablesResponse) {
-        let Links { master: Some((_, address)), up: Some(up), log, .. } = &self.life(broker).links else { return };
+    fn watch_tables(&mut self, broker: usize, link: u64, versions: WatchTablesResponse) {
+        let Links { master: Some((_, address)), uplink: Some(up), log, .. } = &self.running_broker(broker).links else { return };
         if up.id != link {
             return;
         }
-        let (address, broker_id) = (address.clone(), log.controlled.unwrap().id);
+        let (address, broker_id) = (address.clone(), log.controller_mode.unwrap().id);
         let mut command = Command { code: own::WATCH_TABLES, ..Command::default() };
         WatchTablesRequest { broker_id, wait_millis: 1_000, ..WatchTablesRequest::default() }.encode(&mut command.ext);
-        told.encode(&mut command.ext);
-        self.call(broker, (&address, command, 1_200), move |world, answer| {
-            let pause = if answer.is_some() { 3 } else { 100 };
-            let told = answer.and_then(|answer| WatchTablesResponse::decode(&answer.ext).ok()).unwrap_or(told);
-            world.in_life(world.who(broker), pause, Box::new(move |world| world.watch_tables(broker, link, told)));
+        versions.encode(&mut command.ext);
+        self.call(broker, (&address, command, 1_200), move |world, response| {
+            let pause = if response.is_some() { 3 } else { 100 };
+            let versions = response.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()).unwrap_or(versions);
+            world.schedule_for_process(world.process_ref(broker), pause, Box::new(move |world| world.watch_tables(broker, link, versions)));
         });
     }
 }

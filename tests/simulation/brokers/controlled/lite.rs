@@ -15,17 +15,17 @@ use mqcontainer::protocol::ids::{Millis, QueueOffset};
 use mqcontainer::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
 use mqcontainer::store::{LITE_DELETIONS, LITE_QUEUE};
 
-use super::{WHOLE_BY, World};
-use crate::brokers::lite::clients::{Clients, Mistake};
-use crate::brokers::lite::{JUMP_MILLIS, catch, run_seeds};
+use super::{RECOVERY_DEADLINE, World};
+use crate::brokers::lite::clients::{Clients, LiteBug};
+use crate::brokers::lite::{JUMP_MILLIS, assert_bug_is_caught, run_seeds};
 
 const SEEDS: u64 = 4;
 
 /// The highest offsets that were ever copied.
-type Highest = Rc<RefCell<BTreeMap<TopicGroup, QueueOffset>>>;
+type HighestOffsets = Rc<RefCell<BTreeMap<TopicGroup, QueueOffset>>>;
 
 /// [`Mistake::SkipReplay`]: a copy keeps the offsets of expired lite topics, and claims to reflect all deletions.
-fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &Highest) {
+fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
     let mut highest = highest.borrow_mut();
     for (pair, queues) in offsets.iter() {
         let known = highest.entry(pair.clone()).or_default();
@@ -38,52 +38,52 @@ fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &Highest) {
 }
 
 impl World {
-    fn copy_offsets(&mut self, master: usize, stale: Option<Highest>) {
-        let copied = move |world: &mut World, answer: Command| {
+    fn sync_offsets_to_slaves(&mut self, master: usize, stale: Option<HighestOffsets>) {
+        let on_offsets = move |world: &mut World, response: Command| {
             let is_slave = |broker: &usize| *broker != master && world.brokers[*broker].group == 0;
             let slaves: Vec<usize> = (0..world.brokers.len()).filter(is_slave).collect();
-            for slave in slaves.into_iter().filter(|_| answer.code == 0) {
-                let mut offsets = ConsumerOffsets::from_json(&answer.body.to_bytes()).unwrap();
+            for slave in slaves.into_iter().filter(|_| response.code == 0) {
+                let mut offsets = ConsumerOffsets::from_json(&response.body.to_bytes()).unwrap();
                 stale.iter().for_each(|highest| keep_stale_offsets(&mut offsets, highest));
-                let input = Input::Event(Event::Fetched(Fetched::ConsumerOffsets(Box::new(offsets))));
-                let takes = world.below(300);
-                world.in_life(world.who(slave), takes, Box::new(move |world| world.tell_broker(slave, input)));
+                let input = Input::Event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(offsets))));
+                let latency = world.random_below(300);
+                world.schedule_for_process(world.process_ref(slave), latency, Box::new(move |world| world.push_broker_input(slave, input)));
             }
         };
         let command = Command { code: request::GET_ALL_CONSUMER_OFFSET, ..Command::default() };
-        self.ask_broker(master, command, Box::new(copied));
+        self.request_broker(master, command, Box::new(on_offsets));
     }
 }
 
-fn run(number: u64, mistake: Option<Mistake>) -> Result<Clients, String> {
-    let (mut world, seed) = World::that_takes_nothing_back(number);
-    let (mut clients, answers) = (Clients::new(seed, mistake), Rc::new(RefCell::new(Vec::new())));
-    let stale = (mistake == Some(Mistake::SkipReplay)).then(Highest::default);
-    while world.now < WHOLE_BY && (world.is_faulty() || !clients.is_done()) {
-        if world.is_faulty() && world.below(200) == 0 {
-            world.wall_jumps += JUMP_MILLIS;
+fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
+    let (mut world, seed) = World::durable_with_faults(number);
+    let (mut clients, responses) = (Clients::new(seed, bug), Rc::new(RefCell::new(Vec::new())));
+    let stale = (bug == Some(LiteBug::SkipReplay)).then(HighestOffsets::default);
+    while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || !clients.is_done()) {
+        if world.is_fault_phase() && world.random_below(200) == 0 {
+            world.wall_clock_offset += JUMP_MILLIS;
         }
         for master in world.masters(0) {
-            if world.chance.percent(1) {
-                world.copy_offsets(master, stale.clone());
+            if world.rng.percent(1) {
+                world.sync_offsets_to_slaves(master, stale.clone());
             }
-            if !world.is_faulty() {
-                clients.read_journal(&world.life(master).machine.store.view());
+            if !world.is_fault_phase() {
+                clients.read_journal(&world.running_broker(master).machine.store.view());
             }
-            let (command, purpose) = clients.next(world.clock(master).wall, !world.is_faulty());
-            let (answers, who) = (Rc::clone(&answers), world.who(master));
-            let answered = move |_: &mut World, answer| answers.borrow_mut().push((who, purpose, answer));
-            world.ask_broker(master, command, Box::new(answered));
+            let (command, purpose) = clients.next_request(world.clock(master).wall, !world.is_fault_phase());
+            let (responses, process_ref) = (Rc::clone(&responses), world.process_ref(master));
+            let on_response = move |_: &mut World, response| responses.borrow_mut().push((process_ref, purpose, response));
+            world.request_broker(master, command, Box::new(on_response));
         }
-        let pause = world.below(25);
+        let pause = world.random_below(25);
         world.run_until(world.now + pause);
-        for (who, purpose, answer) in answers.take() {
-            clients.answered(who, purpose, &answer)?;
+        for (process_ref, purpose, response) in responses.take() {
+            clients.on_response(process_ref, purpose, &response)?;
         }
     }
     for broker in 0..world.brokers.len() {
-        if let Some(life) = world.brokers[broker].life.as_ref().filter(|_| world.brokers[broker].group == 0) {
-            clients.read_journal(&life.machine.store.view());
+        if let Some(running) = world.brokers[broker].running.as_ref().filter(|_| world.brokers[broker].group == 0) {
+            clients.read_journal(&running.machine.store.view());
         }
     }
     clients.check().map(|()| clients)
@@ -95,6 +95,6 @@ fn lite_seeds_under_controllers() {
 }
 
 #[test]
-fn lite_mistakes_under_controllers_are_caught() {
-    catch(Mistake::SkipReplay, run);
+fn injected_lite_bugs_under_controllers_are_caught() {
+    assert_bug_is_caught(LiteBug::SkipReplay, run);
 }

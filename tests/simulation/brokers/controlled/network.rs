@@ -6,38 +6,38 @@ use std::rc::Rc;
 
 use mqcontainer::protocol::command::Command;
 
-use super::{Step, Who, World};
+use super::{Callback, ProcessRef, World};
 
 /// Takes the answer to a request.
 pub type Reply = Box<dyn FnOnce(&mut World, Command)>;
 
 /// From which process, to whom, and what happens when it arrives.
-type Waiting = (usize, Who, Step);
+type HeldMessage = (usize, ProcessRef, Callback);
 
 #[derive(Default)]
 pub struct Network {
     /// What waits on each way that is cut, from host to host.
-    cut: BTreeMap<(usize, usize), Vec<Waiting>>,
+    partitioned: BTreeMap<(usize, usize), Vec<HeldMessage>>,
     /// When the newest arrives, from process to process.
-    arrives: BTreeMap<(usize, usize), i64>,
+    last_arrival: BTreeMap<(usize, usize), i64>,
 }
 
 impl Network {
-    pub fn cut(&mut self, from: usize, to: usize) {
+    pub fn partitioned(&mut self, from: usize, to: usize) {
         if from != to {
-            self.cut.entry((from, to)).or_default();
+            self.partitioned.entry((from, to)).or_default();
         }
     }
 }
 
 /// The number of the connection that a life has to a Controller.
-pub fn connection((process, life): Who) -> u64 {
-    life << 8 | process as u64
+pub fn connection_id((process, incarnation): ProcessRef) -> u64 {
+    incarnation << 8 | process as u64
 }
 
 impl World {
-    pub fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.network.cut.contains_key(&(self.processes[from].host, self.processes[to].host))
+    pub fn is_partitioned(&self, from: usize, to: usize) -> bool {
+        self.network.partitioned.contains_key(&(self.processes[from].host, self.processes[to].host))
     }
 
     pub fn process_at(&self, address: &str) -> Option<usize> {
@@ -45,30 +45,30 @@ impl World {
     }
 
     /// In order, as on a connection.
-    pub fn carry(&mut self, from: usize, to: Who, step: Step) {
-        if let Some(held) = self.network.cut.get_mut(&(self.processes[from].host, self.processes[to.0].host)) {
+    pub fn send_in_order(&mut self, from: usize, to: ProcessRef, step: Callback) {
+        if let Some(held) = self.network.partitioned.get_mut(&(self.processes[from].host, self.processes[to.0].host)) {
             return held.push((from, to, step));
         }
-        let soonest = self.now + 1 + self.below(4);
-        let arrives = self.network.arrives.entry((from, to.0)).or_default();
-        *arrives = soonest.max(*arrives);
-        let takes = *arrives - self.now;
-        self.in_life(to, takes, step);
+        let earliest = self.now + 1 + self.random_below(4);
+        let last_arrival = self.network.last_arrival.entry((from, to.0)).or_default();
+        *last_arrival = earliest.max(*last_arrival);
+        let latency = *last_arrival - self.now;
+        self.schedule_for_process(to, latency, step);
     }
 
-    pub fn open_ways(&mut self) {
-        for (from, to, step) in std::mem::take(&mut self.network.cut).into_values().flatten() {
-            self.carry(from, to, step);
+    pub fn heal_partitions(&mut self) {
+        for (from, to, step) in std::mem::take(&mut self.network.partitioned).into_values().flatten() {
+            self.send_in_order(from, to, step);
         }
     }
 
     /// As over connections that break and are made anew.
-    fn post(&mut self, from: usize, to: Who, step: Step) {
-        if !self.is_faulty() || !self.chance.percent(self.draws.mishaps) {
-            self.carry(from, to, step);
-        } else if self.chance.percent(50) {
-            let late = self.below(2_500);
-            self.after(late, move |world| world.carry(from, to, step));
+    fn send_unreliably(&mut self, from: usize, to: ProcessRef, step: Callback) {
+        if !self.is_fault_phase() || !self.rng.percent(self.scenario.lost_or_late_percent) {
+            self.send_in_order(from, to, step);
+        } else if self.rng.percent(50) {
+            let late = self.random_below(2_500);
+            self.schedule(late, move |world| world.send_in_order(from, to, step));
         }
     }
 
@@ -80,12 +80,12 @@ impl World {
     }
 
     fn request(&mut self, from: usize, to: usize, command: Command, reply: Reply) {
-        let connection = connection(self.who(from));
-        let arrive = move |world: &mut World| match to < world.brokers.len() {
-            true => world.ask_broker(to, command, reply),
-            false => world.ask_controller(to, connection, command, reply),
+        let connection_id = connection_id(self.process_ref(from));
+        let deliver = move |world: &mut World| match to < world.brokers.len() {
+            true => world.request_broker(to, command, reply),
+            false => world.request_controller(to, connection_id, command, reply),
         };
-        self.post(from, self.who(to), Box::new(arrive));
+        self.send_unreliably(from, self.process_ref(to), Box::new(deliver));
     }
 
     /// `then` gets the answer, or none when the time is up.
@@ -95,14 +95,14 @@ impl World {
         (address, command, timeout): (&str, Command, i64),
         then: impl FnOnce(&mut World, Option<Command>) + 'static,
     ) {
-        let (caller, then) = (self.who(from), Rc::new(Cell::new(Some(then))));
-        let end = move |answer: Option<Command>| -> Step {
-            Box::new(move |world| then.take().into_iter().zip([answer]).for_each(|(then, answer)| then(world, answer)))
+        let (caller, then) = (self.process_ref(from), Rc::new(Cell::new(Some(then))));
+        let finish = move |response: Option<Command>| -> Callback {
+            Box::new(move |world| then.take().into_iter().zip([response]).for_each(|(then, response)| then(world, response)))
         };
-        let to = self.process_at(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_dark);
-        self.in_life(caller, if to.is_some() { timeout } else { 2 }, end.clone()(None));
+        let to = self.process_at(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
+        self.schedule_for_process(caller, if to.is_some() { timeout } else { 2 }, finish.clone()(None));
         if let Some(to) = to {
-            self.request(from, to, command, Box::new(move |world, answer| world.post(to, caller, end(Some(answer)))));
+            self.request(from, to, command, Box::new(move |world, response| world.send_unreliably(to, caller, finish(Some(response)))));
         }
     }
 }

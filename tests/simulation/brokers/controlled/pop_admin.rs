@@ -13,8 +13,8 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;
 
-use super::{WHOLE_BY, World};
-use crate::brokers::pops::admin::{Client, run_seeds};
+use super::{RECOVERY_DEADLINE, World};
+use crate::brokers::pops::admin::{AdminClient, run_seeds};
 use crate::disk::Crash;
 
 const SEEDS: u64 = 3;
@@ -25,7 +25,7 @@ const ADMINISTERS_UNTIL: i64 = 30_000;
 /// A master is killed only when all brokers of its group have run for so long.
 const SETTLED_MILLIS: i64 = 1_500;
 
-fn table(code: i32, body: &[u8]) -> Fetched {
+fn parse_table(code: i32, body: &[u8]) -> Fetched {
     match code {
         request::GET_ALL_TOPIC_CONFIG => Fetched::Topics(json::from_java(body).unwrap()),
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Fetched::Groups(json::from_java(body).unwrap()),
@@ -34,62 +34,62 @@ fn table(code: i32, body: &[u8]) -> Fetched {
 }
 
 impl World {
-    fn copy_tables(&mut self, master: usize) {
+    fn sync_metadata_to_slaves(&mut self, master: usize) {
         use request::{GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG};
         for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
-            let copy = move |world: &mut World, answer: Command| {
+            let copy = move |world: &mut World, response: Command| {
                 if code == GET_ALL_CONSUMER_OFFSET {
-                    world.tell(|| format!("offsets of {master}: {}", String::from_utf8_lossy(&answer.body.to_bytes())));
+                    world.trace(|| format!("offsets of {master}: {}", String::from_utf8_lossy(&response.body.to_bytes())));
                 }
-                for slave in (0..world.draws.groups[0]).filter(|slave| *slave != master) {
-                    if world.processes[slave].is_up && answer.code == response::SUCCESS {
-                        let fetched = table(code, &answer.body.to_bytes());
-                        world.tell_broker(slave, Input::Event(Event::Fetched(fetched)));
+                for slave in (0..world.scenario.groups[0]).filter(|slave| *slave != master) {
+                    if world.processes[slave].is_up && response.code == response::SUCCESS {
+                        let fetched = parse_table(code, &response.body.to_bytes());
+                        world.push_broker_input(slave, Input::Event(Event::MetadataFetched(fetched)));
                     }
                 }
             };
-            self.ask_broker(master, Command { code, ..Command::default() }, Box::new(copy));
+            self.request_broker(master, Command { code, ..Command::default() }, Box::new(copy));
         }
-        self.run_until(self.now + self.draws.turn_pause.cast_signed());
+        self.run_until(self.now + self.scenario.turn_pause.cast_signed());
     }
 }
 
-fn run(number: u64) -> Result<Client, String> {
-    let (mut world, seed) = World::without_faults_that_takes_nothing_back(number);
+fn run(number: u64) -> Result<AdminClient, String> {
+    let (mut world, seed) = World::durable_without_faults(number);
     // A master that loses its lease by chance may be replaced by a slave without its tables.
-    world.draws.mishaps = 0;
-    world.tells = std::env::var("SIM_SEED").is_ok();
-    let (mut client, mut all_up_since) = (Client::new(seed, None), 0);
-    let answers = Rc::new(RefCell::new(Vec::new()));
-    while world.now < WHOLE_BY && (world.now < ADMINISTERS_UNTIL || client.check_done().is_err()) {
-        let pause = 1 + world.below(20);
+    world.scenario.lost_or_late_percent = 0;
+    world.is_tracing = std::env::var("SIM_SEED").is_ok();
+    let (mut client, mut all_up_since) = (AdminClient::new(seed, None), 0);
+    let responses = Rc::new(RefCell::new(Vec::new()));
+    while world.now < RECOVERY_DEADLINE && (world.now < ADMINISTERS_UNTIL || client.check_done().is_err()) {
+        let pause = 1 + world.random_below(20);
         world.run_until(world.now + pause);
         if world.processes.iter().any(|process| !process.is_up) {
             all_up_since = world.now;
         }
         let Some(master) = world.masters(0).pop() else { continue };
         let is_finishing = world.now >= ADMINISTERS_UNTIL;
-        for (request, answer, is_operation) in answers.take() {
+        for (request, response, is_operation) in responses.take() {
             let kills = !is_finishing
                 && world.now - all_up_since > SETTLED_MILLIS
-                && world.chance.percent(if is_operation { 40 } else { 2 });
-            if world.processes[master].is_up && (is_operation || kills || world.chance.percent(20)) {
-                world.copy_tables(master);
+                && world.rng.percent(if is_operation { 40 } else { 2 });
+            if world.processes[master].is_up && (is_operation || kills || world.rng.percent(20)) {
+                world.sync_metadata_to_slaves(master);
             }
-            client.answered(request, &answer)?;
+            client.on_response(request, &response)?;
             if kills {
-                world.end(master, if seed.is_multiple_of(2) { Crash::Process } else { Crash::Power });
+                world.crash_process(master, if seed.is_multiple_of(2) { Crash::Process } else { Crash::Power });
             }
         }
         if world.processes[master].is_up
-            && let Some((request, command)) = client.next(world.clock(0).wall, is_finishing)
+            && let Some((request, command)) = client.next_request(world.clock(0).wall, is_finishing)
         {
             let is_operation =
                 ![request::SEND_MESSAGE_V2, request::POP_MESSAGE, request::ACK_MESSAGE].contains(&command.code);
-            world.tell(|| format!("{master} is asked for {} {:?}", command.code, command.ext));
-            let answers = Rc::clone(&answers);
-            let keep = move |_: &mut World, answer| answers.borrow_mut().push((request, answer, is_operation));
-            world.ask_broker(master, command, Box::new(keep));
+            world.trace(|| format!("{master} is asked for {} {:?}", command.code, command.ext));
+            let responses = Rc::clone(&responses);
+            let collect_response = move |_: &mut World, response| responses.borrow_mut().push((request, response, is_operation));
+            world.request_broker(master, command, Box::new(collect_response));
         }
     }
     client.check_done().map(|()| client)

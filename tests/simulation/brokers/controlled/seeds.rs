@@ -8,18 +8,18 @@ const SEEDS: u64 = 30;
 /// Each bug with the violation that it must lead to, within so many seeds.
 const BUG_SEEDS: u64 = 200;
 const BUGS: [(Bug, &str); 7] = [
-    (Bug::HideDoubt, "lacks the message"),
+    (Bug::HideLogLoss, "lacks the message"),
     (Bug::NoLease, "two masters take messages"),
-    (Bug::ShrinkUnagreed, "two masters take messages"),
-    (Bug::ClosedIsDead, "two masters take messages"),
-    (Bug::ControllerForgets, "two "),
+    (Bug::ShrinkWithoutController, "two masters take messages"),
+    (Bug::TreatDisconnectAsExit, "two masters take messages"),
+    (Bug::ControllerSkipsSave, "two "),
     (Bug::ReportBeforeFlush, "has lost the message"),
-    (Bug::SkipCut, "not whole"),
+    (Bug::SkipTruncation, "not whole"),
 ];
 
 /// What so many seeds must have met.
-const COVERING_SEEDS: u64 = 500;
-const COVERED: [&str; 10] = [
+const FULL_COVERAGE_SEEDS: u64 = 500;
+const REQUIRED_COVERAGE: [&str; 10] = [
     "crashes within a cut",
     "ends known for certain",
     "lives ended by their disk",
@@ -32,58 +32,58 @@ const COVERED: [&str; 10] = [
     "stops in order",
 ];
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn check(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    std::panic::catch_unwind(|| run(seed, bug, number("SIM_SEED").is_some())).map_err(|panic| {
+fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
+    std::panic::catch_unwind(|| run(seed, bug, env_number("SIM_SEED").is_some())).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         format!("seed {seed}: {}", text.unwrap_or("a panic"))
     })
 }
 
 #[test]
-fn controlled_planted_bugs_are_caught() {
+fn controlled_injected_bugs_are_caught() {
     for (bug, expected) in BUGS {
         let caught =
-            (0..BUG_SEEDS).filter_map(|seed| check(seed, Some(bug)).err()).find(|found| found.contains(expected));
+            (0..BUG_SEEDS).filter_map(|seed| run_seed(seed, Some(bug)).err()).find(|violation| violation.contains(expected));
         println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught within {BUG_SEEDS} seeds")));
     }
 }
 
 /// The master loses its power before it has synced what its slave has.
 #[test]
-fn a_slave_shows_nothing_that_its_master_may_still_lose() {
-    check(581, None).unwrap();
+fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
+    run_seed(581, None).unwrap();
 }
 
 #[test]
 fn slaves_find_a_master_whose_former_address_was_registered_last() {
-    check(3171, None).unwrap();
+    run_seed(3171, None).unwrap();
 }
 
 /// The first master is cut off from the Controller all the time.
 #[test]
-fn a_replica_that_restarts_promises_nothing_to_a_master_that_it_has_replaced() {
-    check(2057, None).unwrap();
+fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
+    run_seed(2057, None).unwrap();
 }
 
 #[test]
 fn controlled_seeds() {
-    let range = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
-    let (from, count) = number("SIM_SEED").map_or(range, |seed| (seed, 1));
+    let range = (env_number("SIM_FROM").unwrap_or(0), env_number("SIM_SEEDS").unwrap_or(SEEDS));
+    let (from, count) = env_number("SIM_SEED").map_or(range, |seed| (seed, 1));
     let (mut all, mut failed) = (Coverage::new(), Vec::new());
     for seed in from..from + count {
-        match check(seed, None) {
-            Ok(coverage) => coverage.into_iter().for_each(|(what, times)| *all.entry(what).or_default() += times),
+        match run_seed(seed, None) {
+            Ok(coverage) => coverage.into_iter().for_each(|(name, times)| *all.entry(name).or_default() += times),
             Err(violation) => failed.push(violation),
         }
     }
     println!("{count} seeds, {} failed: {all:#?}", failed.len());
     assert!(failed.is_empty(), "{failed:#?}; SIM_SEED=n tells the story of one");
     assert!(
-        count < COVERING_SEEDS || COVERED.iter().all(|what| all.contains_key(what)),
-        "not all of {COVERED:?} was met"
+        count < FULL_COVERAGE_SEEDS || REQUIRED_COVERAGE.iter().all(|what| all.contains_key(what)),
+        "not all of {REQUIRED_COVERAGE:?} was met"
     );
 }

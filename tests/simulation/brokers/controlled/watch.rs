@@ -17,62 +17,62 @@ use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset, QueueId, QueueOffset}
 use mqcontainer::protocol::message_id;
 use mqcontainer::protocol::raft::Term;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{Patience, View};
+use mqcontainer::store::{ReadMode, View};
 
-use super::brokers::Life;
-use super::{Who, World};
+use super::brokers::RunningBroker;
+use super::{ProcessRef, World};
 use crate::brokers::load::TOPIC;
 
 #[derive(Default)]
-pub struct Watch {
-    masters: BTreeMap<(usize, Term), Who>,
+pub struct Oracle {
+    masters: BTreeMap<(usize, Term), ProcessRef>,
     brokers: BTreeMap<(usize, BrokerId), usize>,
-    acknowledged: Vec<Acknowledged>,
+    acknowledged: Vec<AcknowledgedMessage>,
     /// Groups that have taken a message since the faults ended.
     recovered: BTreeSet<usize>,
 }
 
 /// What was last seen of a life.
 #[derive(Default)]
-pub struct Seen {
+pub struct ObservedState {
     status: Option<ReplicaStatus>,
-    shown: PhysicalOffset,
+    dispatched: PhysicalOffset,
 }
 
-struct Acknowledged {
+struct AcknowledgedMessage {
     epoch: i32,
     group: usize,
-    at: PhysicalOffset,
-    offset: QueueOffset,
+    physical_offset: PhysicalOffset,
+    queue_offset: QueueOffset,
     body: Bytes,
     /// Who has acknowledged it, and not lost it with the power.
-    keepers: Vec<usize>,
+    holders: Vec<usize>,
 }
 
-impl Acknowledged {
-    fn is_in(&self, view: &View) -> bool {
-        let bytes = view.log_bytes(self.at, self.body.len() + 400, Patience::MayBlock).unwrap().unwrap_or_default();
+impl AcknowledgedMessage {
+    fn is_stored_in(&self, view: &View) -> bool {
+        let bytes = view.log_bytes(self.physical_offset, self.body.len() + 400, ReadMode::Blocking).unwrap().unwrap_or_default();
         RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.body == self.body)
     }
 }
 
 impl World {
-    fn living(&self, group: usize) -> impl Iterator<Item = (usize, &Life)> {
+    fn running_brokers(&self, group: usize) -> impl Iterator<Item = (usize, &RunningBroker)> {
         let of_group = self.brokers.iter().enumerate().filter(move |(_, broker)| broker.group == group);
-        of_group.filter_map(|(number, broker)| Some((number, broker.life.as_ref()?)))
+        of_group.filter_map(|(number, broker)| Some((number, broker.running.as_ref()?)))
     }
 
     /// Those that take themselves for it.
     pub fn masters(&self, group: usize) -> Vec<usize> {
-        self.living(group).filter(|(_, life)| life.replica().leads()).map(|(broker, _)| broker).collect()
+        self.running_brokers(group).filter(|(_, running)| running.replica().is_leading()).map(|(broker, _)| broker).collect()
     }
 
     /// Producers reach every master, also one that is cut off.
     pub fn produce(&mut self) {
-        let groups = (0..self.draws.groups.len()).filter(|group| !self.watch.recovered.contains(group));
+        let groups = (0..self.scenario.groups.len()).filter(|group| !self.oracle.recovered.contains(group));
         for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
-            let longest = if self.chance.percent(10) { 2_000 } else { 100 };
-            let body = Bytes::from(format!("{}:{}", self.number(), "x".repeat(self.one_of(longest))));
+            let max_length = if self.rng.percent(10) { 2_000 } else { 100 };
+            let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.random_index(max_length))));
             let mut command =
                 Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
             let (producer_group, default_topic) = ("p", "TBW102");
@@ -84,110 +84,110 @@ impl World {
                 ..SendRequest::default()
             }
             .encode_v2(&mut command.ext);
-            self.ask_broker(master, command, Box::new(move |world, answer| world.answered(master, body, &answer)));
+            self.request_broker(master, command, Box::new(move |world, response| world.on_send_response(master, body, &response)));
         }
-        let pause = self.below(if self.is_faulty() { self.draws.send_pause } else { 300 });
-        self.after(pause, World::produce);
+        let pause = self.random_below(if self.is_fault_phase() { self.scenario.send_pause } else { 300 });
+        self.schedule(pause, World::produce);
     }
 
-    fn answered(&mut self, master: usize, body: Bytes, answer: &Command) {
-        if answer.code != 0 {
-            return self.met("messages refused or late");
+    fn on_send_response(&mut self, master: usize, body: Bytes, response: &Command) {
+        if response.code != 0 {
+            return self.record_coverage("messages refused or late");
         }
-        self.met("messages acknowledged");
-        let (group, status) = (self.brokers[master].group, self.life(master).replica().status());
+        self.record_coverage("messages acknowledged");
+        let (group, status) = (self.brokers[master].group, self.running_broker(master).replica().status());
         if status.controller.is_none() {
-            self.met("messages acknowledged without a Controller");
+            self.record_coverage("messages acknowledged without a Controller");
         }
-        if !self.is_faulty() {
-            self.watch.recovered.insert(group);
+        if !self.is_fault_phase() {
+            self.oracle.recovered.insert(group);
         }
-        if self.draws.all_ack {
-            let header = SendResponse::decode(&answer.ext).unwrap();
+        if self.scenario.all_ack {
+            let header = SendResponse::decode(&response.ext).unwrap();
             let at = message_id::decode(header.msg_id).unwrap().1;
-            let mut message = Acknowledged {
+            let mut message = AcknowledgedMessage {
                 epoch: status.epoch.0,
                 group,
-                at,
-                offset: header.queue_offset,
+                physical_offset: at,
+                queue_offset: header.queue_offset,
                 body,
-                keepers: Vec::new(),
+                holders: Vec::new(),
             };
             // A master that has resigned in the same turn shows the set that it was told last, not the one that it waited for.
-            let knows_set = self.life(master).replica().leads();
+            let knows_set = self.running_broker(master).replica().is_leading();
             let may_have = |broker: &usize| {
-                self.brokers[*broker].life.as_ref().map_or(knows_set, |life| message.is_in(&life.machine.store.view()))
+                self.brokers[*broker].running.as_ref().map_or(knows_set, |running| message.is_stored_in(&running.machine.store.view()))
             };
-            message.keepers =
-                status.sync_state_set.iter().map(|id| self.watch.brokers[&(group, *id)]).filter(may_have).collect();
-            self.tell(|| format!("broker {master} acknowledges {at} with {:?}", message.keepers));
-            self.watch.acknowledged.push(message);
+            message.holders =
+                status.sync_state_set.iter().map(|id| self.oracle.brokers[&(group, *id)]).filter(may_have).collect();
+            self.trace(|| format!("broker {master} acknowledges {at} with {:?}", message.holders));
+            self.oracle.acknowledged.push(message);
         }
     }
 
     /// A broker has started.
-    pub fn note_losses(&mut self, broker: usize) {
+    pub fn check_losses_after_restart(&mut self, broker: usize) {
         let (view, may_have_lost) =
-            (self.life(broker).machine.store.view(), std::mem::take(&mut self.brokers[broker].may_have_lost));
+            (self.running_broker(broker).machine.store.view(), std::mem::take(&mut self.brokers[broker].may_have_lost_data));
         let mut has_lost = false;
-        for message in self.watch.acknowledged.iter_mut().filter(|message| message.keepers.contains(&broker)) {
-            if !message.is_in(&view) {
+        for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
+            if !message.is_stored_in(&view) {
                 assert!(
                     may_have_lost,
                     "broker {broker} has lost the message at {}, which it has acknowledged",
-                    message.at
+                    message.physical_offset
                 );
-                message.keepers.retain(|keeper| *keeper != broker);
+                message.holders.retain(|holder| *holder != broker);
                 has_lost = true;
             }
         }
         if has_lost {
-            self.met("starts without acknowledged bytes");
+            self.record_coverage("starts without acknowledged bytes");
         }
     }
 
     /// After each turn.
-    pub fn look_at(&mut self, broker: usize) {
-        let (group, who, is_final) =
-            (self.brokers[broker].group, self.who(broker), self.draws.is_sync && self.draws.all_ack);
-        let writers = self.living(group).filter(|(other, life)| life.replica().may_write(self.clock(*other).steady));
+    pub fn check_invariants(&mut self, broker: usize) {
+        let (group, process_ref, is_durable) =
+            (self.brokers[broker].group, self.process_ref(broker), self.scenario.is_sync_flush && self.scenario.all_ack);
+        let writers = self.running_brokers(group).filter(|(other, running)| running.replica().may_write(self.clock(*other).steady));
         assert!(writers.count() <= 1, "two masters take messages at {}: {:?}", self.now, self.masters(group));
 
-        let life = self.life(broker);
-        let (status, view, leads) = (life.replica().status(), life.machine.store.view(), life.replica().leads());
-        assert!(!is_final || view.dispatched() >= life.seen.shown, "broker {broker} takes back what it has shown");
-        life.seen.shown = view.dispatched();
-        let before = life.seen.status.replace(status.clone());
+        let running = self.running_broker(broker);
+        let (status, view, leads) = (running.replica().status(), running.machine.store.view(), running.replica().is_leading());
+        assert!(!is_durable || view.dispatched() >= running.observed.dispatched, "broker {broker} takes back what it has shown");
+        running.observed.dispatched = view.dispatched();
+        let before = running.observed.status.replace(status.clone());
         if before.as_ref() == Some(&status) {
             return;
         }
-        self.tell(|| format!("broker {broker} at {} (synced {}): {status}", view.log_range().1, view.flushed()));
+        self.trace(|| format!("broker {broker} at {} (synced {}): {status}", view.log_range().1, view.flushed()));
         assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the set");
         if let Some(id) = status.id {
             assert_eq!(
-                *self.watch.brokers.entry((group, id)).or_insert(broker),
+                *self.oracle.brokers.entry((group, id)).or_insert(broker),
                 broker,
                 "two replicas have the id {id}"
             );
         }
         if status.role == ReplicaRole::Fenced {
-            self.met("masters fenced");
+            self.record_coverage("masters fenced");
         }
-        match leads.then(|| self.watch.masters.insert((group, status.epoch), who)) {
-            Some(Some(known)) => assert_eq!(known, who, "two masters of epoch {}", status.epoch),
+        match leads.then(|| self.oracle.masters.insert((group, status.epoch), process_ref)) {
+            Some(Some(known)) => assert_eq!(known, process_ref, "two masters of epoch {}", status.epoch),
             Some(None) => {
-                self.met(if before.is_some_and(|before| before.in_doubt) {
+                self.record_coverage(if before.is_some_and(|before| before.in_doubt) {
                     "masters elected in doubt"
                 } else {
                     "masters"
                 });
                 // One that was suspended may open its epoch when a later one has begun; it is fenced then.
-                for message in self.kept(group).filter(|message| message.epoch <= status.epoch.0) {
+                for message in self.surviving_messages(group).filter(|message| message.epoch <= status.epoch.0) {
                     assert!(
-                        message.is_in(&view),
+                        message.is_stored_in(&view),
                         "master {broker} lacks the message at {}, kept by {:?}",
-                        message.at,
-                        message.keepers
+                        message.physical_offset,
+                        message.holders
                     );
                 }
             }
@@ -195,37 +195,37 @@ impl World {
         }
     }
 
-    fn kept(&self, group: usize) -> impl Iterator<Item = &Acknowledged> {
-        self.watch.acknowledged.iter().filter(move |message| message.group == group && !message.keepers.is_empty())
+    fn surviving_messages(&self, group: usize) -> impl Iterator<Item = &AcknowledgedMessage> {
+        self.oracle.acknowledged.iter().filter(move |message| message.group == group && !message.holders.is_empty())
     }
 
     /// What is not whole yet.
-    pub fn lack(&self) -> Option<String> {
+    pub fn recovery_problem(&self) -> Option<String> {
         self.brokers.iter().enumerate().find_map(|(number, broker)| {
-            let Some(life) = &broker.life else { return Some(format!("broker {number} is down")) };
-            let (status, shown) = (life.replica().status(), life.machine.store.view().dispatched());
-            let is_level = |(_, other): (usize, &Life)| {
-                (other.machine.store.written(), other.replica().term()) == (shown, status.epoch)
+            let Some(running) = &broker.running else { return Some(format!("broker {number} is down")) };
+            let (status, dispatched) = (running.replica().status(), running.machine.store.view().dispatched());
+            let is_caught_up = |(_, other): (usize, &RunningBroker)| {
+                (other.machine.store.written(), other.replica().term()) == (dispatched, status.epoch)
             };
-            let is_whole = status.is_ready()
-                && self.living(broker.group).all(is_level)
-                && self.watch.recovered.contains(&broker.group);
-            (!is_whole).then(|| format!("broker {number} shows {shown}: {status}"))
+            let is_recovered = status.is_ready()
+                && self.running_brokers(broker.group).all(is_caught_up)
+                && self.oracle.recovered.contains(&broker.group);
+            (!is_recovered).then(|| format!("broker {number} shows {dispatched}: {status}"))
         })
     }
 
     pub fn compare_logs(&self) {
-        for group in 0..self.draws.groups.len() {
-            let views: Vec<View> = self.living(group).map(|(_, life)| life.machine.store.view()).collect();
+        for group in 0..self.scenario.groups.len() {
+            let views: Vec<View> = self.running_brokers(group).map(|(_, running)| running.machine.store.view()).collect();
             for view in &views {
                 assert!(whole_log(view) == whole_log(&views[0]), "the logs of group {group} differ");
                 assert_eq!(view.queue_ends().ends, views[0].queue_ends().ends);
-                for message in self.kept(group) {
-                    let unit = view.queue_unit(TOPIC, QueueId(0), message.offset, Patience::MayBlock).unwrap();
+                for message in self.surviving_messages(group) {
+                    let unit = view.queue_unit(TOPIC, QueueId(0), message.queue_offset, ReadMode::Blocking).unwrap();
                     assert!(
-                        message.is_in(view) && unit.is_some_and(|unit| unit.physical == message.at),
+                        message.is_stored_in(view) && unit.is_some_and(|unit| unit.physical == message.physical_offset),
                         "the message at {} is lost",
-                        message.at
+                        message.physical_offset
                     );
                 }
             }
@@ -236,7 +236,7 @@ impl World {
 fn whole_log(view: &View) -> Vec<u8> {
     let (mut log, (mut at, end)) = (Vec::new(), view.log_range());
     while at < end {
-        let bytes = view.log_bytes(at, 1 << 20, Patience::MayBlock).unwrap().unwrap();
+        let bytes = view.log_bytes(at, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
         at = at + i64::try_from(bytes.len()).unwrap();
         log.extend_from_slice(&bytes);
     }

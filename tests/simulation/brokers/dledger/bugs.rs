@@ -6,51 +6,51 @@ pub enum Bug {
     /// A member takes everything that is in its log for committed.
     CommitAll,
     /// A follower keeps what its leader has not.
-    SkipCut,
+    SkipTruncation,
     /// A vote is given out before it is on disk.
-    PromiseBeforeSave,
+    VoteBeforeSave,
     /// A member has forgotten its vote when it starts again.
     ForgetVote,
     /// A follower reports what is not on its disk.
     ReportBeforeFlush,
     /// A member whose log cannot be written goes on as if nothing were.
-    IgnoreDisk,
+    IgnoreDiskFailure,
     /// Whoever changes a topic or group is answered when its record is in the leader's log.
-    AnswerBeforeCommit,
+    RespondBeforeCommit,
     /// A new leader does not look at the changes of topics and groups that it has not dispatched.
-    ForgetChanges,
+    IgnoreUndispatchedChanges,
     /// A copy of a table is taken over, however old it is.
-    AdoptAnything,
+    AdoptStaleMetadata,
     /// A log begins late before it is known where the queues end.
-    SkipEnds,
+    SkipQueueEndsQuery,
     /// Where they end is not believed: quiet queues count from 0.
     CountFromZero,
     /// A member that has lost bytes votes as if it had them.
-    VoteInDoubt,
+    VoteDespiteLogLoss,
     /// A copy is ready as soon as it runs.
     ReadyAtOnce,
     /// Intervals are measured by the wall clock.
     TrustWallClock,
     /// A message is decided on when it comes, and written after what else its turn hears first.
-    DecideFirst,
+    AcceptSendBeforeTurn,
 }
 
 impl Bug {
     pub const ALL: [Bug; 15] = [
         Bug::CommitAll,
-        Bug::SkipCut,
-        Bug::PromiseBeforeSave,
+        Bug::SkipTruncation,
+        Bug::VoteBeforeSave,
         Bug::ForgetVote,
         Bug::ReportBeforeFlush,
-        Bug::IgnoreDisk,
-        Bug::AnswerBeforeCommit,
-        Bug::ForgetChanges,
-        Bug::AdoptAnything,
-        Bug::SkipEnds,
+        Bug::IgnoreDiskFailure,
+        Bug::RespondBeforeCommit,
+        Bug::IgnoreUndispatchedChanges,
+        Bug::AdoptStaleMetadata,
+        Bug::SkipQueueEndsQuery,
         Bug::CountFromZero,
-        Bug::VoteInDoubt,
+        Bug::VoteDespiteLogLoss,
         Bug::ReadyAtOnce,
         Bug::TrustWallClock,
-        Bug::DecideFirst,
+        Bug::AcceptSendBeforeTurn,
     ];
 }

@@ -72,11 +72,11 @@ pub const NAMES: [&str; 61] = [
 ];
 
 impl Coverage {
-    pub fn met(&mut self, name: &'static str) {
-        self.met_times(name, 1);
+    pub fn record(&mut self, name: &'static str) {
+        self.record_times(name, 1);
     }
 
-    pub fn met_times(&mut self, name: &'static str, times: u64) {
+    pub fn record_times(&mut self, name: &'static str, times: u64) {
         debug_assert!(NAMES.contains(&name), "{name} is not listed");
         *self.0.entry(name).or_default() += times;
     }
@@ -87,7 +87,7 @@ impl Coverage {
         }
     }
 
-    pub fn check_nothing_is_missing(&self) {
+    pub fn assert_complete(&self) {
         let missing: Vec<&str> = NAMES.into_iter().filter(|name| !self.0.contains_key(name)).collect();
         assert!(missing.is_empty(), "never met: {missing:?}");
     }

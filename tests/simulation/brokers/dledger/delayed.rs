@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::delayed_units;
+use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordHead, RecordView};
-use mqcontainer::store::Patience;
+use mqcontainer::protocol::record::{BodyCrc, RecordHeader, RecordView};
+use mqcontainer::store::ReadMode;
 
-use super::clients::Asked;
-use super::member::SEGMENT;
-use super::turn::Delayed;
-use super::{FAULTS_MILLIS, Happening, World};
+use super::clients::RequestKind;
+use super::member::SEGMENT_BYTES;
+use super::turn::DelayedEvent;
+use super::{FAULTS_MILLIS, SimEvent, World};
 use crate::brokers::invariants::due;
 
 /// Where they go.
@@ -24,63 +24,63 @@ pub const TOPIC: &str = "D";
 const LEVELS: [i64; 2] = [1_000, 2_000];
 /// How late one may be when everything is whole: a store looks every 10 s whether a full disk has room again, a level that has failed rests for a second,
 /// and a group elects its leader.
-const LATE_MILLIS: i64 = 15_000;
+const MAX_LATENESS_MILLIS: i64 = 15_000;
 /// What is not acknowledged after so long never will be.
-const ANSWERED_MILLIS: i64 = 3_000;
+const RESPONSE_TIMEOUT_MILLIS: i64 = 3_000;
 
 /// A message in the log of whoever led when it came.
-struct Waiting {
+struct PendingMessage {
     at: PhysicalOffset,
     /// When it came.
-    since: i64,
+    stored_at: i64,
     delay: i64,
     /// How far the wall clock was ahead by which its time was written down.
-    ahead: i64,
+    clock_offset: i64,
     is_acknowledged: bool,
 }
 
 #[derive(Default)]
-pub struct Delays {
+pub struct DelayedMessages {
     sent: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingMessage>,
     /// How far the agreed log was looked through.
-    looked: usize,
+    scanned_to: usize,
 }
 
-impl Delays {
+impl DelayedMessages {
     /// Whether none waits any more of which somebody was told that it is safe.
     pub fn is_empty(&self) -> bool {
         !self.waiting.values().any(|message| message.is_acknowledged)
     }
 
     /// Nobody can tell any more where the message at this place was to go, or when: no checksum covers that.
-    pub fn give_up(&mut self, at: PhysicalOffset) {
+    pub fn stop_tracking(&mut self, at: PhysicalOffset) {
         self.waiting.retain(|_, message| message.at != at);
     }
 
     /// Where the oldest lies that waits: retention is longer than any delay.
-    pub fn oldest(&self, now: i64) -> Option<PhysicalOffset> {
-        let waits = |message: &&Waiting| message.is_acknowledged || now - message.since < ANSWERED_MILLIS;
-        self.waiting.values().filter(waits).map(|message| message.at).min()
+    pub fn oldest_pending_offset(&self, now: i64) -> Option<PhysicalOffset> {
+        let is_pending = |message: &&PendingMessage| message.is_acknowledged || now - message.stored_at < RESPONSE_TIMEOUT_MILLIS;
+        self.waiting.values().filter(is_pending).map(|message| message.at).min()
     }
 
     /// Takes out what has come to its real topic, for good.
-    pub fn committed(&mut self, log: &[u8]) {
-        let segment = usize::try_from(SEGMENT).unwrap();
-        while let Ok(head) = RecordHead::parse(log.get(self.looked..).unwrap_or_default()) {
-            let Some(record) = log.get(self.looked..self.looked + head.total_size) else { return };
+    pub fn scan_committed(&mut self, log: &[u8]) {
+        let segment = usize::try_from(SEGMENT_BYTES).unwrap();
+        while let Ok(head) = RecordHeader::parse(log.get(self.scanned_to..).unwrap_or_default()) {
+            let Some(record) = log.get(self.scanned_to..self.scanned_to + head.total_size) else { return };
             if let Ok(record) = RecordView::parse(record, BodyCrc::Trust)
                 && record.topic == TOPIC
             {
                 number(record.body).and_then(|number| self.waiting.remove(&number));
             }
-            self.looked += head.total_size;
+            self.scanned_to += head.total_size;
         }
         // The rest of a file has no record.
-        let next = (self.looked / segment + 1) * segment;
+        let next = (self.scanned_to / segment + 1) * segment;
         if log.len() > next {
-            self.looked = next;
-            self.committed(log);
+            self.scanned_to = next;
+            self.scan_committed(log);
         }
     }
 }
@@ -91,26 +91,26 @@ fn number(body: &[u8]) -> Option<u64> {
 
 impl World {
     pub(super) fn send_delayed(&mut self) {
-        if self.is_quiet() {
+        if self.is_load_finished() {
             return;
         }
-        let pause = 50 + self.below(200);
-        self.happens(pause, Happening::SendDelayed);
+        let pause = 50 + self.random_below(200);
+        self.schedule(pause, SimEvent::SendDelayed);
         let Some(leader) = self.leader() else { return };
-        self.delays.sent += 1;
-        let number = self.delays.sent;
+        self.delayed_messages.sent += 1;
+        let number = self.delayed_messages.sent;
         let level = 1 + number % 2;
         let properties = format!("DELAY\u{1}{level}\u{2}");
         let body = format!("delayed:{number}").into_bytes();
-        let command = self.message((TOPIC, QueueId(0), 1), body, Some(&properties));
-        self.ask(leader, command, Asked::Delayed { number });
+        let command = self.send_command((TOPIC, QueueId(0), 1), body, Some(&properties));
+        self.send_request(leader, command, RequestKind::Delayed { number });
     }
 
-    pub(super) fn delayed_answered(&mut self, number: u64, answer: &Command) {
-        if answer.code == response::SUCCESS {
-            self.coverage.met("delayed messages acknowledged");
+    pub(super) fn on_delayed_response(&mut self, number: u64, response: &Command) {
+        if response.code == response::SUCCESS {
+            self.coverage.record("delayed messages acknowledged");
             // Unless it has come already.
-            if let Some(message) = self.delays.waiting.get_mut(&number) {
+            if let Some(message) = self.delayed_messages.waiting.get_mut(&number) {
                 message.is_acknowledged = true;
             }
         }
@@ -118,55 +118,55 @@ impl World {
 
     /// A reader looks at the queue of a level.
     pub(super) fn read_delayed(&mut self, member: usize, level: usize, from: QueueOffset) {
-        let Some(living) = &self.nodes[member].life else { return };
-        let units = delayed_units(&living.machine.store.view(), level, from, Patience::MayBlock);
+        let Some(running) = &self.nodes[member].running else { return };
+        let units = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
         let units = units.map_err(|error| error.to_string());
         let found = units.as_ref().map_or(0, Vec::len);
-        self.tell(|| format!("n{member} reads {found} of level {level} from {from}"));
-        self.hand(member, Input::Event(Event::DelayedRead { level, from, units }));
+        self.trace(|| format!("n{member} reads {found} of level {level} from {from}"));
+        self.push_input(member, Input::Event(Event::DelayedRead { level, from, entries: units }));
     }
 
     /// What has come into the log of a member that leads.
-    pub(super) fn note_delayed(&mut self, member: usize, delayed: Vec<Delayed>) -> Result<(), String> {
+    pub(super) fn track_delayed(&mut self, member: usize, delayed: Vec<DelayedEvent>) -> Result<(), String> {
         for message in delayed {
             match message {
-                Delayed::Stored(body, at) => {
+                DelayedEvent::Stored(body, at) => {
                     let Some(number) = number(&body) else { continue };
-                    let (since, ahead) = (self.now, self.nodes[member].clock());
+                    let (stored_at, clock_offset) = (self.now, self.nodes[member].clock_offset());
                     let delay = LEVELS[usize::try_from(number % 2).unwrap()];
-                    self.tell(|| format!("n{member} keeps {number} for {delay} ms, at {at}"));
-                    self.delays.waiting.insert(number, Waiting { at, since, delay, ahead, is_acknowledged: false });
+                    self.trace(|| format!("n{member} keeps {number} for {delay} ms, at {at}"));
+                    self.delayed_messages.waiting.insert(number, PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false });
                 }
-                Delayed::Delivered(body) => self.delivered(member, &body)?,
+                DelayedEvent::Delivered(body) => self.on_delayed_delivery(member, &body)?,
             }
         }
         Ok(())
     }
 
-    fn delivered(&mut self, member: usize, body: &[u8]) -> Result<(), String> {
+    fn on_delayed_delivery(&mut self, member: usize, body: &[u8]) -> Result<(), String> {
         let Some(number) = number(body) else { return Err("a message came that nobody has delayed".to_owned()) };
-        self.coverage.met("delayed messages delivered");
-        let Some(message) = self.delays.waiting.get(&number) else {
-            self.coverage.met("delayed messages delivered again");
-            self.tell(|| format!("n{member} delivers {number} again"));
+        self.coverage.record("delayed messages delivered");
+        let Some(message) = self.delayed_messages.waiting.get(&number) else {
+            self.coverage.record("delayed messages delivered again");
+            self.trace(|| format!("n{member} delivers {number} again"));
             return Ok(());
         };
-        let waited = self.now - message.since;
-        let ahead = self.nodes[member].clocks_since(message.since).map(|ahead| ahead - message.ahead);
-        let ahead: Vec<i64> = ahead.collect();
-        self.tell(|| format!("n{member} delivers {number}, which has waited {waited} of {} ms", message.delay));
-        due::check(message.delay, waited, &ahead).map_err(|error| format!("n{member}, message {number}: {error}"))
+        let waited = self.now - message.stored_at;
+        let clock_offset = self.nodes[member].clock_offsets_since(message.stored_at).map(|clock_offset| clock_offset - message.clock_offset);
+        let clock_offset: Vec<i64> = clock_offset.collect();
+        self.trace(|| format!("n{member} delivers {number}, which has waited {waited} of {} ms", message.delay));
+        due::check(message.delay, waited, &clock_offset).map_err(|error| format!("n{member}, message {number}: {error}"))
     }
 
     /// Once everything is whole none is late.
     pub(super) fn check_overdue(&self) -> Result<(), String> {
-        if self.now < FAULTS_MILLIS + LATE_MILLIS {
+        if self.now < FAULTS_MILLIS + MAX_LATENESS_MILLIS {
             return Ok(());
         }
-        let acknowledged = self.delays.waiting.iter().filter(|(_, message)| message.is_acknowledged);
+        let acknowledged = self.delayed_messages.waiting.iter().filter(|(_, message)| message.is_acknowledged);
         for (number, message) in acknowledged {
-            let due = (message.since + message.delay).max(FAULTS_MILLIS);
-            due::check_late(self.now - due, LATE_MILLIS)
+            let due = (message.stored_at + message.delay).max(FAULTS_MILLIS);
+            due::check_late(self.now - due, MAX_LATENESS_MILLIS)
                 .map_err(|error| format!("delayed message {number}: {error}"))?;
         }
         Ok(())

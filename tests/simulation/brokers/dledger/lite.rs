@@ -1,45 +1,45 @@
 //! Worlds in which the clients of `lite/clients.rs` ask whoever leads, or believes so.
 
-use super::clients::Asked;
+use super::clients::RequestKind;
 use super::draws::Fault;
-use super::{Happening, World, run_world, world};
-use crate::brokers::lite::clients::{Clients, Mistake};
-use crate::brokers::lite::{JUMP_MILLIS, catch, expire_at_replica, run_seeds};
+use super::{SimEvent, World, run_world, new_world};
+use crate::brokers::lite::clients::{Clients, LiteBug};
+use crate::brokers::lite::{JUMP_MILLIS, assert_bug_is_caught, expire_at_replica, run_seeds};
 
 const SEEDS: u64 = 4;
 
 impl World {
-    pub(super) fn use_lite_topics(&mut self) {
-        let pause = self.below(20);
-        self.happens(pause, Happening::Lite);
-        if self.faulty && self.below(250) == 0 {
+    pub(super) fn step_lite_clients(&mut self) {
+        let pause = self.random_below(20);
+        self.schedule(pause, SimEvent::Lite);
+        if self.is_fault_phase && self.random_below(250) == 0 {
             let now = self.now;
-            self.nodes.iter_mut().for_each(|node| node.clocks.push((now, node.clock() + JUMP_MILLIS)));
+            self.nodes.iter_mut().for_each(|node| node.clock_offsets.push((now, node.clock_offset() + JUMP_MILLIS)));
         }
-        let (is_calm, strikes, anybody) = (!self.faulty, self.faulty && self.chance.percent(10), self.anybody());
+        let (is_healed, triggers_bug, any_member) = (!self.is_fault_phase, self.is_fault_phase && self.rng.percent(10), self.random_member());
         let Some(member) = self.leader() else { return };
-        let (now, life) = (self.both(member).wall, self.nodes[member].lives);
+        let (now, incarnation) = (self.clocks(member).wall, self.nodes[member].incarnations);
         let Some(clients) = &mut self.lite else { return };
-        if strikes
-            && clients.mistake == Some(Mistake::ReplicaExpires)
-            && let Some(replica) = self.nodes[anybody].life.as_mut().filter(|living| !living.leads())
+        if triggers_bug
+            && clients.bug == Some(LiteBug::ReplicaExpires)
+            && let Some(replica) = self.nodes[any_member].running.as_mut().filter(|running| !running.is_leader())
         {
             expire_at_replica(&mut replica.machine.store);
         }
-        if is_calm && let Some(leader) = &self.nodes[member].life {
+        if is_healed && let Some(leader) = &self.nodes[member].running {
             clients.read_journal(&leader.machine.store.view());
             if clients.is_done() {
                 return;
             }
         }
-        let (command, purpose) = clients.next(now, is_calm);
-        self.tell(|| format!("n{member} is asked {} for {purpose:?}", command.code));
-        self.ask(member, command, Asked::Lite((member, life), purpose));
+        let (command, purpose) = clients.next_request(now, is_healed);
+        self.trace(|| format!("n{member} is asked {} for {purpose:?}", command.code));
+        self.send_request(member, command, RequestKind::Lite((member, incarnation), purpose));
     }
 
     /// Members with the same log have the same lite topics.
     fn check_lite_topics(&self) -> Result<(), String> {
-        let views = self.nodes.iter().flat_map(|node| &node.life).map(|living| living.machine.store.view());
+        let views = self.nodes.iter().flat_map(|node| &node.running).map(|running| running.machine.store.view());
         let mut known = std::collections::BTreeMap::new();
         for view in views {
             let queues = view.lite_queues(None).into_iter();
@@ -54,14 +54,14 @@ impl World {
     }
 }
 
-fn run(seed: u64, mistake: Option<Mistake>) -> Result<Clients, String> {
-    let mut world = world(seed, None);
+fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
+    let mut world = new_world(seed, None);
     // These take messages that no leader has let expire, or make the age of one uncertain.
-    world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit, Fault::Clean].contains(fault));
-    let mut clients = Clients::new(seed, mistake);
+    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
+    let mut clients = Clients::new(seed, bug);
     clients.deletes = seed % 3 == 2;
     world.lite = Some(clients);
-    world.happens(500, Happening::Lite);
+    world.schedule(500, SimEvent::Lite);
     let outcome = run_world(&mut world).and_then(|_| world.check_lite_topics());
     let clients = world.lite.unwrap();
     match outcome {
@@ -84,6 +84,6 @@ fn an_unlogged_offset_does_not_outlive_its_lite_topic() {
 }
 
 #[test]
-fn lite_mistakes_of_a_group_are_caught() {
-    catch(Mistake::ReplicaExpires, run);
+fn injected_lite_bugs_of_a_group_are_caught() {
+    assert_bug_is_caught(LiteBug::ReplicaExpires, run);
 }

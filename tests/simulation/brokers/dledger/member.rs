@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::Copying;
+use mqcontainer::broker::CatchUpStatus;
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::machine::{Inputs, Machine};
 use mqcontainer::broker::ha::dledger::Member;
-use mqcontainer::config::{Broker, Config, Outside};
+use mqcontainer::config::{Broker, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::ha::LeaderInfo;
 use mqcontainer::protocol::ids::{Now, PhysicalOffset};
@@ -21,11 +21,11 @@ use mqcontainer::replication::sender::{LogState, Sender};
 use mqcontainer::store::{Progress, Store};
 
 use super::Bug;
-use super::mistakes::Planted;
+use super::mistakes::InjectionState;
 use crate::disk::SimDisk;
 
 /// Small files, so that a run crosses several.
-pub const SEGMENT: u64 = 16 * 1024;
+pub const SEGMENT_BYTES: u64 = 16 * 1024;
 /// `raft.heartbeat_millis`, and between what an election time is drawn.
 const HEARTBEAT_MILLIS: i64 = 50;
 const ELECTION_MILLIS: (i64, i64) = (300, 600);
@@ -33,22 +33,22 @@ const ELECTION_MILLIS: (i64, i64) = (300, 600);
 const PORT: usize = 10_911;
 
 /// What its link waits for before bytes may come.
-pub struct Agreeing {
-    pub cut: Option<PhysicalOffset>,
+pub struct Handshake {
+    pub truncate_to: Option<PhysicalOffset>,
     pub epochs: Epochs,
-    pub reign: Option<LeaderInfo>,
+    pub leader_info: Option<LeaderInfo>,
     /// The leader's, when it welcomed this link.
-    pub end: PhysicalOffset,
+    pub leader_end: PhysicalOffset,
     pub refused: u64,
-    pub adopting: bool,
+    pub is_adopting_epochs: bool,
 }
 
 /// Whom a log follows, in which term.
-pub type Target = (Option<Term>, Option<usize>);
+pub type FollowTarget = (Option<Term>, Option<usize>);
 
 /// A member that lives.
-pub struct Life {
-    pub number: u64,
+pub struct RunningBroker {
+    pub incarnation: u64,
     pub config: Arc<Broker>,
     pub machine: Machine,
     /// What waits for its next turn, and how many requests are in it.
@@ -56,14 +56,14 @@ pub struct Life {
     pub requests_waiting: usize,
     /// What links and the container know of it.
     pub log: LogState,
-    pub copying: Option<Copying>,
-    requests: u64,
+    pub replication_status: Option<CatchUpStatus>,
+    last_request_id: u64,
     pub follower: Follower,
     pub link: Option<u64>,
-    pub agreeing: Option<Agreeing>,
-    pub target: Target,
+    pub handshake: Option<Handshake>,
+    pub target: FollowTarget,
     /// The target of the link that stands, or was tried last.
-    pub linked: Target,
+    pub link_target: FollowTarget,
     /// Whether its core has heard that it follows somebody.
     pub has_followed: bool,
     /// Where whom it follows takes requests.
@@ -72,17 +72,17 @@ pub struct Life {
     pub senders: BTreeMap<u64, (Sender, Option<Term>, bool)>,
     /// What was seen of it: it led when its disk failed, it handed over, whom it knew as members.
     pub led_at_failure: bool,
-    pub hands_over: bool,
-    pub members: MembershipId,
+    pub is_transferring_leadership: bool,
+    pub membership_id: MembershipId,
     /// Who voted when it was looked at last.
     pub voters: Vec<usize>,
     pub(super) bug: Option<Bug>,
-    pub(super) planted: Planted,
+    pub(super) injection: InjectionState,
 }
 
 /// `dLegerPeers` with these members.
-pub fn peers(members: impl Iterator<Item = usize>) -> String {
-    let peers: Vec<String> = members.map(|member| format!("n{member}-127.0.0.1:{}", 40_000 + member)).collect();
+pub fn peers(membership_id: impl Iterator<Item = usize>) -> String {
+    let peers: Vec<String> = membership_id.map(|member| format!("n{member}-127.0.0.1:{}", 40_000 + member)).collect();
     peers.join(";")
 }
 
@@ -97,18 +97,18 @@ pub fn address(member: usize) -> SocketAddr {
 }
 
 /// The configuration of a member of group `g`.
-pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
-    let (least, most) = ELECTION_MILLIS;
+pub fn config(me: usize, peers: &str, config_lines: &str) -> Arc<Broker> {
+    let (min_timeout, max_timeout) = ELECTION_MILLIS;
     let text = format!(
         "[[broker]]\nbrokerName = \"g\"\nlistenPort = {}\nbrokerIP1 = \"127.0.0.1\"\nenableDLegerCommitLog = true\n\
          dLegerSelfId = \"n{me}\"\ndLegerPeers = \"{peers}\"\n\
          storePathRootDir = \"/g-{me}\"\nmaxMessageSize = 4096\nmessageDelayLevel = \"1s 2s\"\n\
-         raft.heartbeat_millis = {HEARTBEAT_MILLIS}\nraft.election_timeout_millis = [{least}, {most}]\n{}\n{}\n{lines}\n",
+         raft.heartbeat_millis = {HEARTBEAT_MILLIS}\nraft.election_timeout_millis = [{min_timeout}, {max_timeout}]\n{}\n{}\n{config_lines}\n",
         address(me).port(),
-        super::transactions::KEYS,
-        crate::brokers::lite::KEYS
+        super::transactions::CONFIG_LINES,
+        crate::brokers::lite::CONFIG_LINES
     );
-    let outside = Outside {
+    let outside = HostEnv {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
         local_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -117,7 +117,7 @@ pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
     };
     let (config, _warnings) = Config::load(Path::new("container.toml"), text.as_bytes(), &outside).unwrap();
     let mut broker = config.brokers[0].clone();
-    broker.store.commit_log_file_bytes = SEGMENT;
+    broker.store.commit_log_file_bytes = SEGMENT_BYTES;
     broker.store.consume_queue_file_bytes = 20 * 64;
     broker.store.index.hash_slots = 100;
     broker.store.index.entries = 400;
@@ -125,80 +125,80 @@ pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
     Arc::new(broker)
 }
 
-impl Life {
+impl RunningBroker {
     /// Opens store, tables and promises.
     pub fn open(
         config: &Arc<Broker>,
         disk: &SimDisk,
-        (number, bug): (u64, Option<Bug>),
+        (incarnation, bug): (u64, Option<Bug>),
         now: Now,
         seed: u64,
-    ) -> Result<Life, String> {
+    ) -> Result<RunningBroker, String> {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let opened = mqcontainer::broker::open(config, &shared, now, seed, &Progress::default());
         let (store, mut core) = opened.map_err(|error| error.to_string())?;
-        if bug == Some(Bug::VoteInDoubt) {
-            vote_in_doubt(&mut core, &store, now, seed);
+        if bug == Some(Bug::VoteDespiteLogLoss) {
+            vote_despite_log_loss(&mut core, &store, now, seed);
         }
-        let log = core.leadership.log_state(&core.turn, &store, 0);
+        let log = core.ha.log_state(&core.turn, &store, 0);
         let options = mqcontainer::broker::link_options(config);
-        let id = core.announcement().identity.id;
-        Ok(Life {
-            number,
+        let id = core.registration_info().identity.id;
+        Ok(RunningBroker {
+            incarnation,
             config: Arc::clone(config),
-            copying: core.leadership.copying(&core.turn),
+            replication_status: core.ha.catch_up_status(&core.turn),
             machine: Machine::new(store, core),
             inputs: Inputs::default(),
             requests_waiting: 0,
             log,
-            requests: 0,
+            last_request_id: 0,
             follower: Follower::new(options, id, now.steady),
             link: None,
-            agreeing: None,
+            handshake: None,
             target: (None, None),
-            linked: (None, None),
+            link_target: (None, None),
             has_followed: false,
             source: None,
             senders: BTreeMap::new(),
             led_at_failure: false,
-            hands_over: false,
-            members: MembershipId::default(),
+            is_transferring_leadership: false,
+            membership_id: MembershipId::default(),
             voters: Vec::new(),
             bug,
-            planted: Planted::default(),
+            injection: InjectionState::default(),
         })
     }
 
     /// Whether messages are its to number.
-    pub fn leads(&self) -> bool {
-        self.machine.core.leadership.in_group().is_some_and(Member::leads)
+    pub fn is_leader(&self) -> bool {
+        self.machine.core.ha.dledger_member().is_some_and(Member::is_leader)
     }
 
     /// Whether the next one may be stopped, or get another disk: what `/readyz` says.
     pub fn is_ready(&self) -> bool {
         let has_leader =
-            self.machine.core.leadership.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
-        has_leader && !self.copying.is_some_and(|copying| copying.is_awaited())
+            self.machine.core.ha.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
+        has_leader && !self.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
     }
 
     /// The number of the next request.
-    pub fn next_request(&mut self) -> u64 {
-        self.requests += 1;
-        self.requests
+    pub fn next_request_id(&mut self) -> u64 {
+        self.last_request_id += 1;
+        self.last_request_id
     }
 }
 
 /// A member that lacks bytes votes as if it had them.
-fn vote_in_doubt(core: &mut Core, store: &Store, now: Now, seed: u64) {
-    let Some(member) = core.leadership.in_group() else { return };
-    if member.raft().doubt().is_none() {
+fn vote_despite_log_loss(core: &mut Core, store: &Store, now: Now, seed: u64) {
+    let Some(member) = core.ha.dledger_member() else { return };
+    if member.raft().suspected_log_loss().is_none() {
         return;
     }
-    let hard = HardState { doubt: None, ..member.raft().saved().clone() };
+    let hard_state = HardState { suspected_log_loss: None, ..member.raft().saved().clone() };
     let (election_min_millis, election_max_millis) = ELECTION_MILLIS;
     let options =
         Options { heartbeat_millis: HEARTBEAT_MILLIS, election_min_millis, election_max_millis, ..Options::default() };
     let (me, group) = (member.me(), member.group().to_string());
-    let raft = Raft::new(options, me, hard, store.committed(), now.steady, seed);
-    core.leadership.take_part(Member::new(raft, me, &group, now.steady));
+    let raft = Raft::new(options, me, hard_state, store.committed(), now.steady, seed);
+    core.ha.join_group(Member::new(raft, me, &group, now.steady));
 }

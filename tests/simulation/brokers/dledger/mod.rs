@@ -61,99 +61,99 @@ use mqcontainer::protocol::raft::{MemberId, Message};
 use mqcontainer::raft::{self, HardState};
 use mqcontainer::store::{Job, Range};
 
-use crate::brokers::invariants::agreed::Agreed;
-use crate::brokers::invariants::elected::Elected;
+use crate::brokers::invariants::agreed::CommittedLog;
+use crate::brokers::invariants::elected::LeadersByTerm;
 use crate::brokers::invariants::promised;
-use crate::brokers::invariants::shown::Shown;
+use crate::brokers::invariants::shown::VisibleEnds;
 use crate::brokers::invariants::voted::Votes;
-use crate::disk::{Chance, Crash, SimDisk};
+use crate::disk::{SimRng, Crash, SimDisk};
 use bugs::Bug;
-use clients::{Asked, Clients, QUEUES};
+use clients::{RequestKind, Clients, QUEUES};
 use coverage::Coverage;
-use damage::Damage;
-use delayed::Delays;
-use draws::Draws;
-use links::{Carried, Link};
-use member::Life;
-use replacing::Replacing;
-use settings::Settings;
+use damage::Corruption;
+use delayed::DelayedMessages;
+use draws::Scenario;
+use links::{LinkMessage, Link};
+use member::RunningBroker;
+use replacing::DiskReplacement;
+use settings::MetadataState;
 use turn::FileWrite;
 
 /// Noon of some day.
-const BEGIN: i64 = 1_700_000_000_000;
+const START_MILLIS: i64 = 1_700_000_000_000;
 /// How long faults happen, how long there is load after them, and how long everything may take to heal.
 const FAULTS_MILLIS: i64 = 10_000;
 const LOAD_MILLIS: i64 = 2_000;
 const HEAL_MILLIS: i64 = 25_000;
 
-enum Happening {
+enum SimEvent {
     /// A member takes what has come since its last turn.
     Turn {
         member: usize,
-        life: u64,
+        incarnation: u64,
     },
     /// The tasks of its links look at their clocks.
-    Links {
+    PollLinks {
         member: usize,
-        life: u64,
+        incarnation: u64,
     },
     Job {
         member: usize,
-        life: u64,
+        incarnation: u64,
         job: Job,
     },
-    Write {
+    WriteFile {
         member: usize,
-        life: u64,
+        incarnation: u64,
         write: FileWrite,
     },
-    Written {
+    FileWritten {
         member: usize,
-        life: u64,
-        news: Input,
+        incarnation: u64,
+        input: Input,
     },
-    News {
+    Input {
         member: usize,
-        life: u64,
-        news: Input,
+        incarnation: u64,
+        input: Input,
     },
-    Envelope {
+    RaftMessage {
         from: usize,
         to: usize,
         message: Message,
     },
-    Gone {
+    ProcessExited {
         member: usize,
-        of: usize,
-        of_life: u64,
+        exited: usize,
+        exited_incarnation: u64,
     },
-    Carried {
+    LinkMessage {
         link: u64,
         to_leader: bool,
-        carried: Carried,
+        link_message: LinkMessage,
     },
-    Read {
+    Pull {
         member: usize,
-        life: u64,
+        incarnation: u64,
         pull: Box<Pull>,
     },
     ReadDelayed {
         member: usize,
-        life: u64,
+        incarnation: u64,
         level: usize,
         from: QueueOffset,
     },
     /// A broker reads its store for itself.
     Scan {
         member: usize,
-        life: u64,
+        incarnation: u64,
         scan: Arc<dyn Scan>,
     },
     /// A request of a member comes to another one.
-    Called {
+    MemberCall {
         to: usize,
         command: Command,
-        asked: Asked,
+        kind: RequestKind,
     },
     Start {
         member: usize,
@@ -161,7 +161,7 @@ enum Happening {
     Kill {
         member: usize,
     },
-    Repair {
+    RepairDisk {
         member: usize,
     },
     Send {
@@ -175,14 +175,14 @@ enum Happening {
     Consume {
         consumer: usize,
     },
-    Create,
-    Prepare,
-    EndTransaction(transactions::Word),
-    Settle,
-    LookAtSettings,
-    CopyTables,
-    Operate,
-    Replace,
+    CreateTopic,
+    PrepareTransaction,
+    EndTransaction(transactions::HalfMessageRef),
+    ChangeMetadata,
+    QueryMetadata,
+    SyncMetadata,
+    Reconfigure,
+    ReplaceDisk,
     Fault,
     Heal,
 }
@@ -190,170 +190,170 @@ enum Happening {
 struct Node {
     config: Arc<Broker>,
     disk: SimDisk,
-    life: Option<Life>,
-    lives: u64,
+    running: Option<RunningBroker>,
+    incarnations: u64,
     /// Thousandths by which its steady clock is faster.
     drift: i64,
     /// How far its wall clock is ahead, from when on; the newest last.
-    clocks: Vec<(i64, i64)>,
+    clock_offsets: Vec<(i64, i64)>,
     /// When its next turn comes, and when the tasks of its links look.
-    wakes: Option<i64>,
-    links_wake: Option<i64>,
+    next_turn_at: Option<i64>,
+    next_link_poll_at: Option<i64>,
     /// Nobody starts it before.
-    away_until: i64,
+    down_until: i64,
     /// Nothing happens to it before.
-    stopped_until: i64,
+    suspended_until: i64,
     /// What it has shown as committed in this life, and of its queues.
     committed: PhysicalOffset,
-    shown: Shown,
+    visible_ends: VisibleEnds,
     /// The queues as they were looked at last.
     ranges: [Range; QUEUES],
     /// The end of its log that would survive what may happen to it; of a member that is dead, when it died.
-    held: PhysicalOffset,
+    durable_end: PhysicalOffset,
     /// Its promises as they are on disk, and whether newer ones are on their way there.
-    promised: HardState,
+    saved_state: HardState,
     is_saving: bool,
     /// Errors of its disk before this life.
     errors_before: u64,
     /// What it had acknowledged when it lost some of it; its leader may count on that until it hears from the new life.
-    had: PhysicalOffset,
+    acknowledged_before_loss: PhysicalOffset,
 }
 
 struct World {
     now: i64,
-    queue: BTreeMap<(i64, u64), Happening>,
-    number: u64,
+    event_queue: BTreeMap<(i64, u64), SimEvent>,
+    last_id: u64,
     nodes: Vec<Node>,
     links: BTreeMap<u64, Link>,
     /// Ways that are cut, and those on which envelopes alone are lost.
-    cut: BTreeSet<(usize, usize)>,
-    mute: BTreeSet<(usize, usize)>,
+    partitioned: BTreeSet<(usize, usize)>,
+    raft_blocked: BTreeSet<(usize, usize)>,
     /// How much longer bytes of a link take on a way.
-    slow: BTreeMap<(usize, usize), i64>,
-    chance: Chance,
+    extra_latency: BTreeMap<(usize, usize), i64>,
+    rng: SimRng,
     /// Decides what members lose of what they have acknowledged.
-    losses: Chance,
-    draws: Draws,
+    loss_rng: SimRng,
+    scenario: Scenario,
     clients: Clients,
-    delays: Delays,
+    delayed_messages: DelayedMessages,
     lite: Option<crate::brokers::lite::clients::Clients>,
     timers: timers::Timers,
     pops: Option<crate::brokers::pops::consumers::Consumers>,
-    pop_admin: Option<crate::brokers::pops::admin::Client>,
-    settings: Settings,
-    damage: Damage,
-    replacing: Replacing,
-    elected: Elected,
+    pop_admin: Option<crate::brokers::pops::admin::AdminClient>,
+    metadata: MetadataState,
+    corruption: Corruption,
+    disk_replacement: DiskReplacement,
+    leaders: LeadersByTerm,
     transactions: transactions::Transactions,
     votes: Votes,
-    agreed: Agreed,
+    committed_log: CommittedLog,
     coverage: Coverage,
-    faulty: bool,
+    is_fault_phase: bool,
     bug: Option<Bug>,
-    tells: bool,
+    is_tracing: bool,
 }
 
-fn world(seed: u64, bug: Option<Bug>) -> World {
-    let mut chance = Chance::new(seed);
-    let draws = Draws::new(&mut chance);
-    let flush = if draws.is_sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
-    let nodes = (0..draws.machines).map(|member| Node::new(member, &draws, flush, &mut chance)).collect();
+fn new_world(seed: u64, bug: Option<Bug>) -> World {
+    let mut rng = SimRng::new(seed);
+    let scenario = Scenario::new(&mut rng);
+    let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+    let nodes = (0..scenario.machines).map(|member| Node::new(member, &scenario, flush, &mut rng)).collect();
     World {
         now: 0,
-        queue: BTreeMap::new(),
-        number: 0,
+        event_queue: BTreeMap::new(),
+        last_id: 0,
         nodes,
         links: BTreeMap::new(),
-        cut: BTreeSet::new(),
-        mute: BTreeSet::new(),
-        slow: BTreeMap::new(),
-        chance,
-        losses: Chance::new(seed ^ 0x10_55E5),
-        draws,
+        partitioned: BTreeSet::new(),
+        raft_blocked: BTreeSet::new(),
+        extra_latency: BTreeMap::new(),
+        rng,
+        loss_rng: SimRng::new(seed ^ 0x10_55E5),
+        scenario,
         clients: Clients::new(),
-        delays: Delays::default(),
+        delayed_messages: DelayedMessages::default(),
         lite: None,
         timers: timers::Timers::default(),
         pops: None,
         pop_admin: None,
-        damage: Damage::default(),
-        replacing: Replacing::default(),
-        settings: Settings::default(),
-        elected: Elected::default(),
+        corruption: Corruption::default(),
+        disk_replacement: DiskReplacement::default(),
+        metadata: MetadataState::default(),
+        leaders: LeadersByTerm::default(),
         transactions: transactions::Transactions::default(),
         votes: Votes::default(),
-        agreed: Agreed::default(),
+        committed_log: CommittedLog::default(),
         coverage: Coverage::default(),
-        faulty: true,
+        is_fault_phase: true,
         bug,
-        tells: std::env::var("SIM_SEED").is_ok(),
+        is_tracing: std::env::var("SIM_SEED").is_ok(),
     }
 }
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    run_world(&mut world(seed, bug))
+    run_world(&mut new_world(seed, bug))
 }
 
 fn run_world(world: &mut World) -> Result<Coverage, String> {
-    world.tell(|| format!("{:?}", world.draws));
-    world.begin();
-    while let Some(((at, _), happening)) = world.queue.pop_first() {
+    world.trace(|| format!("{:?}", world.scenario));
+    world.schedule_initial_events();
+    while let Some(((at, _), event)) = world.event_queue.pop_first() {
         // To take a disk away is a fault, and five of them in turn go on long after the others.
-        if at > FAULTS_MILLIS.max(world.replacing.last_at) + HEAL_MILLIS {
+        if at > FAULTS_MILLIS.max(world.disk_replacement.last_at) + HEAL_MILLIS {
             break;
         }
         world.now = at;
-        world.happen(happening).map_err(|violation| format!("at {at}: {violation}"))?;
+        world.handle_event(event).map_err(|violation| format!("at {at}: {violation}"))?;
         world.check_overdue()?;
-        if world.is_quiet() && world.is_done() && world.is_converged() && world.is_dispatched() {
+        if world.is_load_finished() && world.is_done() && world.is_converged() && world.is_dispatched() {
             world.check_log()?;
-            world.check_damaged()?;
-            world.check_settings()?;
-            world.coverage.met_times("bytes committed", world.agreed.bytes.len() as u64);
+            world.check_corrupt_message_survives()?;
+            world.check_metadata()?;
+            world.coverage.record_times("bytes committed", world.committed_log.bytes.len() as u64);
             return Ok(std::mem::take(&mut world.coverage));
         }
     }
-    Err(format!("the logs did not become equal: {}", world.ends()))
+    Err(format!("the logs did not become equal: {}", world.describe_members()))
 }
 
 impl Node {
     /// A machine that votes at first, or one that is told who belongs to the group when it is taken in.
-    fn new(member: usize, draws: &Draws, flush: &str, chance: &mut Chance) -> Node {
-        let is_spare = member >= draws.voters;
-        let count = if is_spare { draws.machines } else { draws.voters };
-        let learns = if is_spare { format!("raft.learners = [\"n{member}\"]") } else { String::new() };
-        let lines = format!("flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learns}", draws.slave_read);
+    fn new(member: usize, scenario: &Scenario, flush: &str, rng: &mut SimRng) -> Node {
+        let is_spare = member >= scenario.voters;
+        let count = if is_spare { scenario.machines } else { scenario.voters };
+        let learner_line = if is_spare { format!("raft.learners = [\"n{member}\"]") } else { String::new() };
+        let config_lines = format!("flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learner_line}", scenario.slave_read);
         Node {
-            config: member::config(member, &member::peers(0..count), &lines),
-            disk: SimDisk::new(chance.next()),
-            life: None,
-            lives: 0,
-            drift: i64::try_from(chance.below(80)).unwrap() - 40,
-            clocks: vec![(0, 0)],
-            wakes: None,
-            links_wake: None,
-            away_until: 0,
-            stopped_until: 0,
+            config: member::config(member, &member::peers(0..count), &config_lines),
+            disk: SimDisk::new(rng.next()),
+            running: None,
+            incarnations: 0,
+            drift: i64::try_from(rng.below(80)).unwrap() - 40,
+            clock_offsets: vec![(0, 0)],
+            next_turn_at: None,
+            next_link_poll_at: None,
+            down_until: 0,
+            suspended_until: 0,
             committed: PhysicalOffset(0),
-            shown: Shown::default(),
+            visible_ends: VisibleEnds::default(),
             ranges: [Range::default(); QUEUES],
-            held: PhysicalOffset(0),
-            promised: HardState::default(),
+            durable_end: PhysicalOffset(0),
+            saved_state: HardState::default(),
             is_saving: false,
             errors_before: 0,
-            had: PhysicalOffset(0),
+            acknowledged_before_loss: PhysicalOffset(0),
         }
     }
 
     /// How far its wall clock is ahead.
-    fn clock(&self) -> i64 {
-        self.clocks.last().map_or(0, |(_, ahead)| *ahead)
+    fn clock_offset(&self) -> i64 {
+        self.clock_offsets.last().map_or(0, |(_, offset)| *offset)
     }
 
     /// How far it was at any time since then.
-    fn clocks_since(&self, since: i64) -> impl Iterator<Item = i64> {
-        let before = self.clocks.iter().rposition(|(from, _)| *from <= since).unwrap_or(0);
-        self.clocks[before..].iter().map(|(_, ahead)| *ahead)
+    fn clock_offsets_since(&self, since: i64) -> impl Iterator<Item = i64> {
+        let before = self.clock_offsets.iter().rposition(|(from, _)| *from <= since).unwrap_or(0);
+        self.clock_offsets[before..].iter().map(|(_, offset)| *offset)
     }
 
     fn state_file(&self) -> std::path::PathBuf {
@@ -361,40 +361,40 @@ impl Node {
     }
 
     /// Its promises, as it would find them.
-    fn promises(&self) -> Result<Option<HardState>, String> {
+    fn read_hard_state(&self) -> Result<Option<HardState>, String> {
         let Some(content) = self.disk.content(&self.state_file()) else { return Ok(None) };
         HardState::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| error.to_string())
     }
 }
 
 impl World {
-    fn begin(&mut self) {
+    fn schedule_initial_events(&mut self) {
         for member in 0..self.nodes.len() {
             self.boot(member);
-            self.happens(0, Happening::Start { member });
+            self.schedule(0, SimEvent::Start { member });
         }
-        self.begin_load();
-        self.begin_settings();
-        self.happens(500, Happening::SendDelayed);
-        self.happens(1_200, Happening::Fault);
-        self.happens(2_000, Happening::Operate);
-        self.happens(2_000, Happening::Replace);
-        self.happens(FAULTS_MILLIS, Happening::Heal);
+        self.start_load();
+        self.start_metadata_load();
+        self.schedule(500, SimEvent::SendDelayed);
+        self.schedule(1_200, SimEvent::Fault);
+        self.schedule(2_000, SimEvent::Reconfigure);
+        self.schedule(2_000, SimEvent::ReplaceDisk);
+        self.schedule(FAULTS_MILLIS, SimEvent::Heal);
     }
 
-    fn tell(&self, line: impl FnOnce() -> String) {
-        if self.tells {
+    fn trace(&self, line: impl FnOnce() -> String) {
+        if self.is_tracing {
             println!("{:>6} {}", self.now, line());
         }
     }
 
     fn wall(&self) -> Millis {
-        Millis(BEGIN + self.now)
+        Millis(START_MILLIS + self.now)
     }
 
     /// What a member's clocks say.
-    fn both(&self, member: usize) -> Now {
-        let wall = self.wall().plus(self.nodes[member].clock());
+    fn clocks(&self, member: usize) -> Now {
+        let wall = self.wall().plus(self.nodes[member].clock_offset());
         let steady = if self.bug == Some(Bug::TrustWallClock) { Moment(wall.0) } else { self.steady(member) };
         Now { wall, steady }
     }
@@ -404,202 +404,202 @@ impl World {
         Moment(self.now + self.now * self.nodes[member].drift / 1_000)
     }
 
-    fn happens(&mut self, after: i64, happening: Happening) {
-        self.number += 1;
-        self.queue.insert((self.now + after.max(0), self.number), happening);
+    fn schedule(&mut self, after: i64, event: SimEvent) {
+        self.last_id += 1;
+        self.event_queue.insert((self.now + after.max(0), self.last_id), event);
     }
 
-    fn below(&mut self, limit: u64) -> i64 {
-        i64::try_from(self.chance.below(limit)).unwrap()
+    fn random_below(&mut self, limit: u64) -> i64 {
+        i64::try_from(self.rng.below(limit)).unwrap()
     }
 
-    fn anybody(&mut self) -> usize {
-        usize::try_from(self.chance.below(self.nodes.len() as u64)).unwrap()
+    fn random_member(&mut self) -> usize {
+        usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap()
     }
 
-    fn is_life(&self, member: usize, life: u64) -> bool {
-        self.nodes[member].life.as_ref().is_some_and(|living| living.number == life)
+    fn is_current_incarnation(&self, member: usize, incarnation: u64) -> bool {
+        self.nodes[member].running.as_ref().is_some_and(|running| running.incarnation == incarnation)
     }
 
     /// Whether no client asks for anything any more.
-    fn is_quiet(&self) -> bool {
+    fn is_load_finished(&self) -> bool {
         self.now > FAULTS_MILLIS + LOAD_MILLIS
     }
 
     /// Whether a member would take a write.
     fn may_write(&self, member: usize) -> bool {
-        let runs = self.nodes[member].stopped_until <= self.now;
-        self.nodes[member].life.as_ref().filter(|living| runs && living.leads()).is_some_and(|living| {
-            living
+        let is_active = self.nodes[member].suspended_until <= self.now;
+        self.nodes[member].running.as_ref().filter(|running| is_active && running.is_leader()).is_some_and(|running| {
+            running
                 .machine
                 .core
-                .leadership
-                .in_group()
-                .is_some_and(|group| group.raft().may_accept_writes(self.both(member).steady))
+                .ha
+                .dledger_member()
+                .is_some_and(|group| group.raft().may_accept_writes(self.clocks(member).steady))
         })
     }
 
     /// Whether all that goes on beside the load has come to its end.
     fn is_done(&self) -> bool {
-        self.delays.is_empty()
+        self.delayed_messages.is_empty()
             && self.lite.as_ref().is_none_or(crate::brokers::lite::clients::Clients::is_done)
             && self.timers.is_done()
             && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())
             && self.pop_admin.as_ref().is_none_or(|client| client.check_done().is_ok())
             && self.transactions.are_done()
-            && !self.is_replacing()
-            && !self.leads_with_damage()
+            && !self.is_replacing_disks()
+            && !self.has_corrupt_leader()
     }
 
     fn scan(&mut self, member: usize, scan: &dyn Scan) {
-        let Some(living) = &self.nodes[member].life else { return };
-        let event = scan.run(&living.machine.store.view());
-        self.hand(member, Input::Event(event));
+        let Some(running) = &self.nodes[member].running else { return };
+        let event = scan.run(&running.machine.store.view());
+        self.push_input(member, Input::Event(event));
     }
 
     /// Whom it happens to, if that is one member.
-    fn target(&self, happening: &Happening) -> Option<usize> {
-        match happening {
-            Happening::Turn { member, .. }
-            | Happening::Links { member, .. }
-            | Happening::Job { member, .. }
-            | Happening::Write { member, .. }
-            | Happening::Written { member, .. }
-            | Happening::News { member, .. }
-            | Happening::Gone { member, .. }
-            | Happening::Read { member, .. }
-            | Happening::Scan { member, .. }
-            | Happening::ReadDelayed { member, .. } => Some(*member),
-            Happening::Envelope { to, .. } | Happening::Called { to, .. } => Some(*to),
-            Happening::Carried { link, to_leader, .. } => {
+    fn target_member(&self, event: &SimEvent) -> Option<usize> {
+        match event {
+            SimEvent::Turn { member, .. }
+            | SimEvent::PollLinks { member, .. }
+            | SimEvent::Job { member, .. }
+            | SimEvent::WriteFile { member, .. }
+            | SimEvent::FileWritten { member, .. }
+            | SimEvent::Input { member, .. }
+            | SimEvent::ProcessExited { member, .. }
+            | SimEvent::Pull { member, .. }
+            | SimEvent::Scan { member, .. }
+            | SimEvent::ReadDelayed { member, .. } => Some(*member),
+            SimEvent::RaftMessage { to, .. } | SimEvent::MemberCall { to, .. } => Some(*to),
+            SimEvent::LinkMessage { link, to_leader, .. } => {
                 self.links.get(link).map(|link| if *to_leader { link.leader } else { link.follower })
             }
-            Happening::Send { producer } => Some(self.clients.asks(*producer)),
+            SimEvent::Send { producer } => Some(self.clients.producer_target(*producer)),
             _ => None,
         }
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
-        if let Some(until) = self.target(&happening).map(|member| self.nodes[member].stopped_until)
+    fn handle_event(&mut self, event: SimEvent) -> Result<(), String> {
+        if let Some(until) = self.target_member(&event).map(|member| self.nodes[member].suspended_until)
             && until > self.now
         {
-            self.happens(until - self.now, happening);
+            self.schedule(until - self.now, event);
             return Ok(());
         }
-        match happening {
-            Happening::Turn { member, life } if self.is_life(member, life) => return self.wake(member),
-            Happening::Links { member, life }
-                if self.is_life(member, life) && self.nodes[member].links_wake.is_some_and(|at| at <= self.now) =>
+        match event {
+            SimEvent::Turn { member, incarnation } if self.is_current_incarnation(member, incarnation) => return self.run_due_turn(member),
+            SimEvent::PollLinks { member, incarnation }
+                if self.is_current_incarnation(member, incarnation) && self.nodes[member].next_link_poll_at.is_some_and(|at| at <= self.now) =>
             {
-                self.nodes[member].links_wake = None;
+                self.nodes[member].next_link_poll_at = None;
                 return self.run_links(member);
             }
-            Happening::Job { member, life, job } if self.is_life(member, life) => {
+            SimEvent::Job { member, incarnation, job } if self.is_current_incarnation(member, incarnation) => {
                 let done = job.run(&self.nodes[member].disk);
-                let takes = self.below(4);
-                self.happens(takes, Happening::News { member, life, news: Input::Job(done) });
+                let latency = self.random_below(4);
+                self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Job(done) });
             }
-            Happening::Write { member, life, write } if self.is_life(member, life) => {
-                return self.write(member, life, write);
+            SimEvent::WriteFile { member, incarnation, write } if self.is_current_incarnation(member, incarnation) => {
+                return self.write_file(member, incarnation, write);
             }
-            Happening::Written { member, life, news } if self.is_life(member, life) => {
+            SimEvent::FileWritten { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => {
                 self.nodes[member].is_saving = false;
-                self.hand(member, news);
+                self.push_input(member, input);
             }
-            Happening::News { member, life, news } if self.is_life(member, life) => self.hand(member, news),
-            Happening::Envelope { from, to, message } => {
+            SimEvent::Input { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => self.push_input(member, input),
+            SimEvent::RaftMessage { from, to, message } => {
                 let from = MemberId(u32::try_from(from).unwrap());
-                self.hand(to, Input::Event(Event::Raft(raft::Event::Message { from, message })));
+                self.push_input(to, Input::Event(Event::Raft(raft::Event::Message { from, message })));
             }
-            Happening::Read { member, life, pull } if self.is_life(member, life) => return self.read(member, pull),
-            Happening::ReadDelayed { member, life, level, from } if self.is_life(member, life) => {
+            SimEvent::Pull { member, incarnation, pull } if self.is_current_incarnation(member, incarnation) => return self.execute_pull(member, pull),
+            SimEvent::ReadDelayed { member, incarnation, level, from } if self.is_current_incarnation(member, incarnation) => {
                 self.read_delayed(member, level, from);
             }
-            Happening::Scan { member, life, scan } if self.is_life(member, life) => self.scan(member, &*scan),
-            Happening::Called { to, command, asked } => {
-                let is_there = self.ask(to, command, asked.clone());
-                if !is_there {
-                    self.unanswered(&asked);
+            SimEvent::Scan { member, incarnation, scan } if self.is_current_incarnation(member, incarnation) => self.scan(member, &*scan),
+            SimEvent::MemberCall { to, command, kind } => {
+                let is_running = self.send_request(to, command, kind.clone());
+                if !is_running {
+                    self.on_request_lost(&kind);
                 }
             }
-            Happening::Gone { member, of, of_life } => self.gone(member, of, of_life),
-            Happening::Carried { link, to_leader, carried } => return self.arrive(link, to_leader, carried),
-            Happening::Start { member } => return self.start(member),
-            Happening::Kill { member } => self.crash(member, Crash::Process),
-            Happening::Repair { member } => self.repair(member),
-            Happening::Send { producer } => self.send(producer),
-            Happening::Lite => self.use_lite_topics(),
-            Happening::SendDelayed => self.send_delayed(),
-            Happening::SendTimer => self.send_timer(),
-            Happening::Pop => self.pop_something(),
-            Happening::AdministerPops => self.administer_pops(),
-            Happening::Consume { consumer } => self.consume(consumer),
-            Happening::Create => self.create(),
-            Happening::Prepare => self.prepare(),
-            Happening::EndTransaction(word) => self.end_transaction(word),
-            Happening::Settle => self.settle_something(),
-            Happening::LookAtSettings => self.look_at_settings(),
-            Happening::CopyTables => self.copy_tables(),
-            Happening::Operate => self.operate(),
-            Happening::Replace => self.replace_disk(),
-            Happening::Fault => return self.fault(),
-            Happening::Heal => self.heal(),
+            SimEvent::ProcessExited { member, exited, exited_incarnation } => self.on_process_exit(member, exited, exited_incarnation),
+            SimEvent::LinkMessage { link, to_leader, link_message } => return self.on_link_message(link, to_leader, link_message),
+            SimEvent::Start { member } => return self.start(member),
+            SimEvent::Kill { member } => self.crash(member, Crash::Process),
+            SimEvent::RepairDisk { member } => self.repair_disk(member),
+            SimEvent::Send { producer } => self.send(producer),
+            SimEvent::Lite => self.step_lite_clients(),
+            SimEvent::SendDelayed => self.send_delayed(),
+            SimEvent::SendTimer => self.send_timer(),
+            SimEvent::Pop => self.step_pop_consumers(),
+            SimEvent::AdministerPops => self.administer_pops(),
+            SimEvent::Consume { consumer } => self.consume(consumer),
+            SimEvent::CreateTopic => self.create_random_topic(),
+            SimEvent::PrepareTransaction => self.prepare_transaction(),
+            SimEvent::EndTransaction(half_message) => self.end_transaction(half_message),
+            SimEvent::ChangeMetadata => self.change_random_metadata(),
+            SimEvent::QueryMetadata => self.query_leader_metadata(),
+            SimEvent::SyncMetadata => self.sync_random_metadata(),
+            SimEvent::Reconfigure => self.reconfigure_group(),
+            SimEvent::ReplaceDisk => self.replace_disk(),
+            SimEvent::Fault => return self.inject_fault(),
+            SimEvent::Heal => self.heal(),
             _ => {}
         }
         Ok(())
     }
 
-    fn wake(&mut self, member: usize) -> Result<(), String> {
-        if self.nodes[member].wakes.is_some_and(|at| at <= self.now) {
-            self.nodes[member].wakes = None;
+    fn run_due_turn(&mut self, member: usize) -> Result<(), String> {
+        if self.nodes[member].next_turn_at.is_some_and(|at| at <= self.now) {
+            self.nodes[member].next_turn_at = None;
             return self.turn(member);
         }
         Ok(())
     }
 
     fn start(&mut self, member: usize) -> Result<(), String> {
-        if self.nodes[member].life.is_some() {
+        if self.nodes[member].running.is_some() {
             return Ok(());
         }
-        let away = self.nodes[member].away_until - self.now;
-        if away > 0 {
-            self.happens(away, Happening::Start { member });
+        let downtime = self.nodes[member].down_until - self.now;
+        if downtime > 0 {
+            self.schedule(downtime, SimEvent::Start { member });
             return Ok(());
         }
-        let (now, seed) = (self.both(member), self.chance.next());
+        let (now, seed) = (self.clocks(member), self.rng.next());
         let bug = self.bug;
         let node = &mut self.nodes[member];
         if bug == Some(Bug::ForgetVote)
-            && let Some(mut hard) = node.promises()?
+            && let Some(mut hard_state) = node.read_hard_state()?
         {
-            hard.voted_for = None;
-            let _failed = node.disk.replace(&node.state_file(), hard.to_file().as_bytes(), None);
+            hard_state.voted_for = None;
+            let _failed = node.disk.replace(&node.state_file(), hard_state.to_file().as_bytes(), None);
         }
-        node.lives += 1;
-        node.errors_before = node.disk.errors();
-        let life = match Life::open(&node.config, &node.disk, (node.lives, bug), now, seed) {
-            Ok(life) => life,
-            Err(reason) if node.disk.errors() == node.errors_before => {
+        node.incarnations += 1;
+        node.errors_before = node.disk.error_count();
+        let running = match RunningBroker::open(&node.config, &node.disk, (node.incarnations, bug), now, seed) {
+            Ok(running) => running,
+            Err(reason) if node.disk.error_count() == node.errors_before => {
                 return Err(format!("n{member} does not start: {reason}"));
             }
             Err(reason) => {
                 node.disk.crash(Crash::Process);
-                self.tell(|| format!("n{member} does not start: {reason}"));
-                self.coverage.met("starts refused by the disk");
-                let pause = 100 + self.below(500);
-                self.happens(pause, Happening::Start { member });
+                self.trace(|| format!("n{member} does not start: {reason}"));
+                self.coverage.record("starts refused by the disk");
+                let pause = 100 + self.random_below(500);
+                self.schedule(pause, SimEvent::Start { member });
                 return Ok(());
             }
         };
-        (node.committed, node.shown, node.is_saving) = (PhysicalOffset(0), Shown::default(), false);
+        (node.committed, node.visible_ends, node.is_saving) = (PhysicalOffset(0), VisibleEnds::default(), false);
         node.ranges = [Range::default(); QUEUES];
-        let promised = node.promises()?.ok_or(format!("n{member} starts without a file of promises"))?;
-        promised::check_monotone(&node.promised, &promised)?;
-        node.promised = promised;
-        let (first, written) = life.machine.store.view().log_range();
-        let committed = life.machine.store.committed();
-        node.life = Some(life);
-        self.tell(|| format!("n{member} starts: log {first} to {written}, committed {committed}"));
+        let saved_state = node.read_hard_state()?.ok_or(format!("n{member} starts without a file of promises"))?;
+        promised::check_monotone(&node.saved_state, &saved_state)?;
+        node.saved_state = saved_state;
+        let (first, written) = running.machine.store.view().log_range();
+        let committed = running.machine.store.committed();
+        node.running = Some(running);
+        self.trace(|| format!("n{member} starts: log {first} to {written}, committed {committed}"));
         self.turn(member)
     }
 }

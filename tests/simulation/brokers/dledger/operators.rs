@@ -4,36 +4,36 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::raft::MemberId;
 
-use super::clients::Asked;
-use super::{Happening, World, member};
+use super::clients::RequestKind;
+use super::{SimEvent, World, member};
 
 impl World {
-    pub(super) fn operate(&mut self) {
-        let Some(pause) = self.draws.operate_pause.filter(|_| self.faulty) else { return };
-        let pause = pause / 4 + self.chance.below(pause);
-        self.happens(i64::try_from(pause).unwrap(), Happening::Operate);
+    pub(super) fn reconfigure_group(&mut self) {
+        let Some(pause) = self.scenario.reconfiguration_pause.filter(|_| self.is_fault_phase) else { return };
+        let pause = pause / 4 + self.rng.below(pause);
+        self.schedule(i64::try_from(pause).unwrap(), SimEvent::Reconfigure);
         let Some(leader) = self.leader() else { return };
-        let other = usize::try_from(self.chance.below(self.nodes.len() as u64)).unwrap();
-        let Some(living) = &self.nodes[leader].life else { return };
-        let Some(group) = living.machine.core.leadership.in_group() else { return };
-        let present = group.raft().membership().clone();
-        let (mut voters, mut learners) = (present.voters.clone(), present.learners.clone());
+        let other = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
+        let Some(running) = &self.nodes[leader].running else { return };
+        let Some(group) = running.machine.core.ha.dledger_member() else { return };
+        let current = group.raft().membership().clone();
+        let (mut voters, mut learners) = (current.voters.clone(), current.learners.clone());
         let id = MemberId(u32::try_from(other).unwrap());
         let mut preferred = None;
-        let dice = self.chance.below(100);
+        let roll = self.rng.below(100);
         match (voters.contains(&id), learners.contains(&id)) {
-            (true, _) if dice < 40 => preferred = Some(id),
+            (true, _) if roll < 40 => preferred = Some(id),
             (true, _) if voters.len() > 1 => {
                 voters.remove(&id);
-                self.coverage.met(if other == leader { "leaders removed" } else { "operators' wishes" });
+                self.coverage.record(if other == leader { "leaders removed" } else { "operators' wishes" });
             }
-            (false, true) if dice < 70 => {
+            (false, true) if roll < 70 => {
                 learners.remove(&id);
                 voters.insert(id);
-                self.coverage.met("learners made voters");
+                self.coverage.record("learners made voters");
             }
             (false, true) => drop(learners.remove(&id)),
-            (false, false) if dice < 70 => drop(learners.insert(id)),
+            (false, false) if roll < 70 => drop(learners.insert(id)),
             (false, false) => drop(voters.insert(id)),
             _ => return,
         }
@@ -42,9 +42,9 @@ impl World {
         let learners: Vec<String> = learners.iter().map(ToString::to_string).collect();
         text += &format!("raft.learners={}\n", learners.join(";"));
         text += &format!("preferredLeaderId={}\n", preferred.map(|id| id.to_string()).unwrap_or_default());
-        self.tell(|| format!("an operator wants of n{leader}: {}", text.replace('\n', " ")));
+        self.trace(|| format!("an operator wants of n{leader}: {}", text.replace('\n', " ")));
         let command =
             Command { code: request::UPDATE_BROKER_CONFIG, body: text.into_bytes().into(), ..Command::default() };
-        self.ask(leader, command, Asked::Wish);
+        self.send_request(leader, command, RequestKind::UpdateConfig);
     }
 }

@@ -1,34 +1,34 @@
 //! Worlds in which the client of `pops/admin.rs` asks whoever leads.
 
-use super::clients::Asked;
+use super::clients::RequestKind;
 use super::draws::Fault;
-use super::{Happening, World, run_world, world};
-use crate::brokers::pops::admin::{Client, run_seeds};
+use super::{SimEvent, World, run_world, new_world};
+use crate::brokers::pops::admin::{AdminClient, run_seeds};
 
 const SEEDS: u64 = 3;
 
 impl World {
     pub(super) fn administer_pops(&mut self) {
-        let pause = 1 + self.below(8);
-        self.happens(pause, Happening::AdministerPops);
-        let (now, is_finishing) = (self.wall(), !self.faulty);
+        let pause = 1 + self.random_below(8);
+        self.schedule(pause, SimEvent::AdministerPops);
+        let (now, is_finishing) = (self.wall(), !self.is_fault_phase);
         let (Some(member), Some(client)) = (self.leader(), &mut self.pop_admin) else { return };
         if is_finishing && client.check_done().is_ok() {
             return;
         }
-        if let Some((request, command)) = client.next(now, is_finishing) {
-            self.tell(|| format!("n{member} is asked for {} {:?}", command.code, command.ext));
-            self.ask(member, command, Asked::PopAdmin(request));
+        if let Some((request, command)) = client.next_request(now, is_finishing) {
+            self.trace(|| format!("n{member} is asked for {} {:?}", command.code, command.ext));
+            self.send_request(member, command, RequestKind::PopAdmin(request));
         }
     }
 }
 
-fn run(seed: u64) -> Result<Client, String> {
-    let mut world = world(seed, None);
+fn run(seed: u64) -> Result<AdminClient, String> {
+    let mut world = new_world(seed, None);
     // As for the consumers of `pops.rs`.
-    world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit, Fault::Clean].contains(fault));
-    world.pop_admin = Some(Client::new(seed, None));
-    world.happens(500, Happening::AdministerPops);
+    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
+    world.pop_admin = Some(AdminClient::new(seed, None));
+    world.schedule(500, SimEvent::AdministerPops);
     let outcome = run_world(&mut world);
     let client = world.pop_admin.unwrap();
     match (outcome, client.check_done()) {
@@ -44,6 +44,6 @@ fn pop_admin_seeds_of_a_group() {
 
 /// The operator skips at a new leader that has not dispatched the log of its predecessor yet.
 #[test]
-fn a_skip_covers_what_an_earlier_leader_has_acknowledged() {
+fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
     assert_eq!(run(8).err(), None);
 }

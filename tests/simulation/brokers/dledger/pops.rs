@@ -1,36 +1,36 @@
 //! Worlds in which the consumers of `pops/consumers.rs` ask whoever leads, or believes so.
 
-use super::clients::Asked;
+use super::clients::RequestKind;
 use super::draws::Fault;
-use super::{Happening, World, run_world, world};
-use crate::brokers::pops::consumers::{Consumers, Mistake};
-use crate::brokers::pops::{catch, run_seeds};
+use super::{SimEvent, World, run_world, new_world};
+use crate::brokers::pops::consumers::{Consumers, PopBug};
+use crate::brokers::pops::{assert_bug_is_caught, run_seeds};
 
 const SEEDS: u64 = 6;
 
 impl World {
-    pub(super) fn pop_something(&mut self) {
-        let (pause, sends, anybody) = (self.below(20), self.chance.percent(20), self.anybody());
-        self.happens(pause, Happening::Pop);
-        let (now, is_quiet, strays) = (self.wall(), self.is_quiet(), self.faulty && self.chance.percent(5));
-        let member = if strays { Some(anybody) } else { self.leader() };
+    pub(super) fn step_pop_consumers(&mut self) {
+        let (pause, sends, any_member) = (self.random_below(20), self.rng.percent(20), self.random_member());
+        self.schedule(pause, SimEvent::Pop);
+        let (now, is_load_finished, picks_any_member) = (self.wall(), self.is_load_finished(), self.is_fault_phase && self.rng.percent(5));
+        let member = if picks_any_member { Some(any_member) } else { self.leader() };
         let (Some(member), Some(consumers)) = (member, &mut self.pops) else { return };
-        if is_quiet && consumers.check_done().is_ok() {
+        if is_load_finished && consumers.check_done().is_ok() {
             return;
         }
         let (command, purpose) =
-            if sends && !is_quiet { consumers.send() } else { consumers.consume(now, !self.faulty) };
-        self.tell(|| format!("n{member} is asked for {purpose:?}"));
-        self.ask(member, command, Asked::Pop(purpose));
+            if sends && !is_load_finished { consumers.send() } else { consumers.consume(now, !self.is_fault_phase) };
+        self.trace(|| format!("n{member} is asked for {purpose:?}"));
+        self.send_request(member, command, RequestKind::Pop(purpose));
     }
 }
 
-fn run(seed: u64, mistake: Option<Mistake>) -> Result<Consumers, String> {
-    let mut world = world(seed, None);
+fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
+    let mut world = new_world(seed, None);
     // Invisible times go from one leader to the next by the wall clock, and what nobody has popped is lost with its record.
-    world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit, Fault::Clean].contains(fault));
-    world.pops = Some(Consumers::new(seed, mistake));
-    world.happens(500, Happening::Pop);
+    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
+    world.pops = Some(Consumers::new(seed, bug));
+    world.schedule(500, SimEvent::Pop);
     let outcome = run_world(&mut world);
     let consumers = world.pops.unwrap();
     match (outcome, consumers.check_done()) {
@@ -45,8 +45,8 @@ fn pop_seeds_of_a_group() {
 }
 
 #[test]
-fn pop_mistakes_of_a_group_are_caught() {
-    for mistake in [Mistake::AnswerAtOnce, Mistake::NeverBlock] {
-        catch(mistake, run);
+fn injected_pop_bugs_of_a_group_are_caught() {
+    for bug in [PopBug::RespondBeforeDurable, PopBug::NeverBlock] {
+        assert_bug_is_caught(bug, run);
     }
 }

@@ -16,10 +16,10 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::json;
 
 use super::bugs::Bug;
-use super::clients::Asked;
-use super::member::Life;
-use super::{Happening, World};
-use crate::brokers::invariants::settled::{History, Wish};
+use super::clients::RequestKind;
+use super::member::RunningBroker;
+use super::{SimEvent, World};
+use crate::brokers::invariants::settled::{ChangeHistory, MetadataChange};
 
 /// Few, so that each of them comes and goes.
 const TOPICS: u64 = 4;
@@ -28,13 +28,13 @@ const GROUPS: u64 = 2;
 const QUEUES_MIN: i64 = 10;
 
 #[derive(Default)]
-pub struct Settings {
-    asked: u64,
-    histories: BTreeMap<String, History>,
+pub struct MetadataState {
+    changes_requested: u64,
+    histories: BTreeMap<String, ChangeHistory>,
     /// Whoever led when somebody looked last: member, life, term.
-    led: Option<(usize, u64, i32)>,
+    last_leadership: Option<(usize, u64, i32)>,
     /// What members answered at the end.
-    found: BTreeMap<(String, usize), Option<i64>>,
+    observed: BTreeMap<(String, usize), Option<i64>>,
 }
 
 fn is_topic(name: &str) -> bool {
@@ -47,52 +47,52 @@ fn names() -> Vec<String> {
 }
 
 /// Makes a table of an answer.
-type ReadTable = fn(&[u8]) -> Result<Fetched, String>;
+type ParseTable = fn(&[u8]) -> Result<Fetched, String>;
 
 impl World {
-    pub(super) fn begin_settings(&mut self) {
-        self.happens(600, Happening::Settle);
-        self.happens(650, Happening::LookAtSettings);
-        self.happens(700, Happening::CopyTables);
+    pub(super) fn start_metadata_load(&mut self) {
+        self.schedule(600, SimEvent::ChangeMetadata);
+        self.schedule(650, SimEvent::QueryMetadata);
+        self.schedule(700, SimEvent::SyncMetadata);
     }
 
-    pub(super) fn settle_something(&mut self) {
-        if self.is_quiet() {
+    pub(super) fn change_random_metadata(&mut self) {
+        if self.is_load_finished() {
             return;
         }
-        let pause = 10 + self.below(150);
-        self.happens(pause, Happening::Settle);
+        let pause = 10 + self.random_below(150);
+        self.schedule(pause, SimEvent::ChangeMetadata);
         let member = match self.leader() {
-            Some(leader) if !self.chance.percent(10) => leader,
-            _ => self.anybody(),
+            Some(leader) if !self.rng.percent(10) => leader,
+            _ => self.random_member(),
         };
-        if self.nodes[member].life.is_none() || self.nodes[member].stopped_until > self.now {
+        if self.nodes[member].running.is_none() || self.nodes[member].suspended_until > self.now {
             return;
         }
         let names = names();
-        let name = names[usize::try_from(self.chance.below(names.len() as u64)).unwrap()].clone();
-        self.settings.asked += 1;
-        let number = self.settings.asked;
-        let (wish, command) = self.wish(&name, i64::try_from(number).unwrap());
-        self.tell(|| format!("{name} {number}: {wish:?} of n{member}"));
-        self.settings.histories.entry(name.clone()).or_default().ask(number, wish);
-        self.ask(member, command, Asked::Settle { name, number });
+        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        self.metadata.changes_requested += 1;
+        let number = self.metadata.changes_requested;
+        let (change, command) = self.random_change(&name, i64::try_from(number).unwrap());
+        self.trace(|| format!("{name} {number}: {change:?} of n{member}"));
+        self.metadata.histories.entry(name.clone()).or_default().request(number, change);
+        self.send_request(member, command, RequestKind::ChangeMetadata { name, number });
     }
 
-    fn wish(&mut self, name: &str, number: i64) -> (Wish, Command) {
-        let dice = self.chance.below(100);
+    fn random_change(&mut self, name: &str, number: i64) -> (MetadataChange, Command) {
+        let roll = self.rng.below(100);
         let queues = QUEUES_MIN + number;
-        match (is_topic(name), dice) {
-            (true, 0..45) => (Wish::Set(queues), create_topic(name, queues)),
+        match (is_topic(name), roll) {
+            (true, 0..45) => (MetadataChange::Set(queues), create_topic(name, queues)),
             (true, 45..75) => {
-                let queues = 1 + self.chance.below(8);
-                let command = self.message((name, QueueId(0), queues), b"hello".to_vec(), None);
-                (Wish::Need(queues.cast_signed()), command)
+                let queues = 1 + self.rng.below(8);
+                let command = self.send_command((name, QueueId(0), queues), b"hello".to_vec(), None);
+                (MetadataChange::CreateIfAbsent(queues.cast_signed()), command)
             }
             (true, _) => {
                 let mut command = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
                 TopicRequest { topic: name }.encode(&mut command.ext);
-                (Wish::Delete, command)
+                (MetadataChange::Delete, command)
             }
             (false, 0..65) => {
                 let retry_queue_nums = i32::try_from(queues).unwrap();
@@ -100,51 +100,51 @@ impl World {
                 let group =
                     SubscriptionGroupConfig { group_name, retry_queue_nums, ..SubscriptionGroupConfig::default() };
                 let code = request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
-                (Wish::Set(queues), Command { code, body: json::to_java(&group).into(), ..Command::default() })
+                (MetadataChange::Set(queues), Command { code, body: json::to_java(&group).into(), ..Command::default() })
             }
             (false, _) => {
                 let mut command = Command { code: request::DELETE_SUBSCRIPTIONGROUP, ..Command::default() };
                 DeleteGroupRequest { group_name: name, clean_offset: true }.encode(&mut command.ext);
-                (Wish::Delete, command)
+                (MetadataChange::Delete, command)
             }
         }
     }
 
-    pub(super) fn settled(&mut self, name: &str, number: u64, answer: &Command) {
-        if answer.code != response::SUCCESS {
-            return self.coverage.met("settings not acknowledged");
+    pub(super) fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
+        if response.code != response::SUCCESS {
+            return self.coverage.record("settings not acknowledged");
         }
-        self.tell(|| format!("{name} {number} is acknowledged"));
-        let history = self.settings.histories.entry(name.to_owned()).or_default();
+        self.trace(|| format!("{name} {number} is acknowledged"));
+        let history = self.metadata.histories.entry(name.to_owned()).or_default();
         history.acknowledge(number);
-        let is_gone = history.is_gone();
-        self.coverage.met(if is_gone { "deletions acknowledged" } else { "settings acknowledged" });
+        let is_deleted = history.is_deleted();
+        self.coverage.record(if is_deleted { "deletions acknowledged" } else { "settings acknowledged" });
     }
 
     /// Somebody looks at a leader that is sure to be one; at a new one for everything.
-    pub(super) fn look_at_settings(&mut self) {
-        if self.is_quiet() {
+    pub(super) fn query_leader_metadata(&mut self) {
+        if self.is_load_finished() {
             return;
         }
-        self.happens(25, Happening::LookAtSettings);
+        self.schedule(25, SimEvent::QueryMetadata);
         let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return };
         let names = names();
-        let is_new = self.settings.led != self.reign(leader);
-        self.settings.led = self.reign(leader);
+        let is_new = self.metadata.last_leadership != self.leadership_id(leader);
+        self.metadata.last_leadership = self.leadership_id(leader);
         if is_new {
-            self.coverage.met("new leaders looked at");
-            return names.into_iter().for_each(|name| self.look_at(leader, name, true));
+            self.coverage.record("new leaders looked at");
+            return names.into_iter().for_each(|name| self.query_metadata(leader, name, true));
         }
-        let name = names[usize::try_from(self.chance.below(names.len() as u64)).unwrap()].clone();
-        self.look_at(leader, name, true);
+        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        self.query_metadata(leader, name, true);
     }
 
-    fn reign(&self, member: usize) -> Option<(usize, u64, i32)> {
-        let living = self.nodes[member].life.as_ref()?;
-        Some((member, living.number, living.machine.core.leadership.in_group()?.term().0))
+    fn leadership_id(&self, member: usize) -> Option<(usize, u64, i32)> {
+        let running = self.nodes[member].running.as_ref()?;
+        Some((member, running.incarnation, running.machine.core.ha.dledger_member()?.term().0))
     }
 
-    fn look_at(&mut self, member: usize, name: String, is_leader: bool) {
+    fn query_metadata(&mut self, member: usize, name: String, is_leader: bool) {
         let mut command = Command::default();
         match is_topic(&name) {
             true => {
@@ -156,18 +156,18 @@ impl World {
                 GroupRequest { group: &name }.encode(&mut command.ext);
             }
         }
-        self.ask(member, command, Asked::Look { name, is_leader });
+        self.send_request(member, command, RequestKind::QueryMetadata { name, is_leader });
     }
 
-    pub(super) fn looked_at(
+    pub(super) fn on_metadata_response(
         &mut self,
         member: usize,
         name: &str,
         is_leader: bool,
-        answer: &Command,
+        response: &Command,
     ) -> Result<(), String> {
-        let body = answer.body.to_bytes();
-        let found = match (answer.code, is_topic(name)) {
+        let body = response.body.to_bytes();
+        let observed = match (response.code, is_topic(name)) {
             (response::TOPIC_NOT_EXIST | response::SUBSCRIPTION_GROUP_NOT_EXIST, _) => None,
             (response::SUCCESS, true) => {
                 let topic: TopicConfig = json::from_java(&body).map_err(|error| error.to_string())?;
@@ -177,94 +177,94 @@ impl World {
                 let group: SubscriptionGroupConfig = json::from_java(&body).map_err(|error| error.to_string())?;
                 Some(i64::from(group.retry_queue_nums))
             }
-            (code, _) => return Err(format!("n{member} answers {code} {:?} about {name}", answer.remark)),
+            (code, _) => return Err(format!("n{member} answers {code} {:?} about {name}", response.remark)),
         };
         if !is_leader {
-            self.settings.found.insert((name.to_owned(), member), found);
+            self.metadata.observed.insert((name.to_owned(), member), observed);
             return Ok(());
         }
         if !self.may_write(member) {
             // It was when it was asked.
             return Ok(());
         }
-        self.coverage.met("settings looked at");
-        self.settings.histories.entry(name.to_owned()).or_default().check(name, member, found)
+        self.coverage.record("settings looked at");
+        self.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
     }
 
     /// A member copies the tables of whom it follows, or of somebody else who says that it leads; the copy may be old when it is there.
-    pub(super) fn copy_tables(&mut self) {
-        let pause = 20 + self.below(400);
-        self.happens(pause, Happening::CopyTables);
-        let (other, member) = (self.anybody(), self.anybody());
-        let known = self.nodes[member].life.as_ref().and_then(|living| living.source);
-        let source = known.filter(|_| self.chance.percent(60)).unwrap_or(other);
-        self.copy_tables_of(source, member);
+    pub(super) fn sync_random_metadata(&mut self) {
+        let pause = 20 + self.random_below(400);
+        self.schedule(pause, SimEvent::SyncMetadata);
+        let (other, member) = (self.random_member(), self.random_member());
+        let known = self.nodes[member].running.as_ref().and_then(|running| running.source);
+        let source = known.filter(|_| self.rng.percent(60)).unwrap_or(other);
+        self.sync_metadata_from(source, member);
     }
 
     /// As soon as a member knows whom it follows, too.
-    pub(super) fn copy_tables_of(&mut self, source: usize, member: usize) {
-        let Some(life) = self.nodes[member].life.as_ref().map(|living| living.number) else { return };
-        let leads = self.nodes[source].life.as_ref().is_some_and(Life::leads);
+    pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
+        let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return };
+        let leads = self.nodes[source].running.as_ref().is_some_and(RunningBroker::is_leader);
         if !leads || source == member {
             return;
         }
-        self.coverage.met("tables copied");
-        let tables: [(i32, ReadTable); 3] = [
-            (request::GET_ALL_TOPIC_CONFIG, if self.bug == Some(Bug::AdoptAnything) { newest_topics } else { topics }),
-            (request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, groups),
-            (request::GET_ALL_DELAY_OFFSET, delay_offsets),
+        self.coverage.record("tables copied");
+        let tables: [(i32, ParseTable); 3] = [
+            (request::GET_ALL_TOPIC_CONFIG, if self.bug == Some(Bug::AdoptStaleMetadata) { parse_topics_as_newest } else { parse_topics }),
+            (request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, parse_groups),
+            (request::GET_ALL_DELAY_OFFSET, parse_delay_offsets),
         ];
         for (code, read) in tables {
-            self.ask(source, Command { code, ..Command::default() }, Asked::Table { member, life, read });
+            self.send_request(source, Command { code, ..Command::default() }, RequestKind::SyncTable { member, incarnation, read });
         }
     }
 
-    pub(super) fn table_answered(
+    pub(super) fn on_table_response(
         &mut self,
-        (member, life): (usize, u64),
+        (member, incarnation): (usize, u64),
         read: fn(&[u8]) -> Result<Fetched, String>,
-        answer: &Command,
+        response: &Command,
     ) -> Result<(), String> {
-        if answer.code != response::SUCCESS {
+        if response.code != response::SUCCESS {
             return Ok(());
         }
-        let news = Input::Event(Event::Fetched(read(&answer.body.to_bytes())?));
-        let takes = if self.chance.percent(70) { self.below(20) } else { self.below(1_500) };
-        self.happens(takes, Happening::News { member, life, news });
+        let input = Input::Event(Event::MetadataFetched(read(&response.body.to_bytes())?));
+        let latency = if self.rng.percent(70) { self.random_below(20) } else { self.random_below(1_500) };
+        self.schedule(latency, SimEvent::Input { member, incarnation, input });
         Ok(())
     }
 
     /// The leader's members.
-    fn settled_members(&self) -> Vec<usize> {
+    fn current_members(&self) -> Vec<usize> {
         let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
-        let living = leader.and_then(|leader| self.nodes[leader].life.as_ref());
-        let group = living.and_then(|living| living.machine.core.leadership.in_group());
+        let running = leader.and_then(|leader| self.nodes[leader].running.as_ref());
+        let group = running.and_then(|running| running.machine.core.ha.dledger_member());
         group.map(|group| group.raft().membership().members().map(|id| id.0 as usize).collect()).unwrap_or_default()
     }
 
     /// Whether all members of the group have dispatched what they have.
     pub(super) fn is_dispatched(&self) -> bool {
-        let is_dispatched = |living: &Life| living.machine.store.view().dispatched() == living.machine.store.written();
-        self.settled_members().into_iter().all(|member| self.nodes[member].life.as_ref().is_some_and(is_dispatched))
+        let is_dispatched = |running: &RunningBroker| running.machine.store.view().dispatched() == running.machine.store.written();
+        self.current_members().into_iter().all(|member| self.nodes[member].running.as_ref().is_some_and(is_dispatched))
     }
 
     /// At the end: the leader has what was acknowledged, and all its members have what it has, the queues of their topics too.
-    pub(super) fn check_settings(&mut self) -> Result<(), String> {
+    pub(super) fn check_metadata(&mut self) -> Result<(), String> {
         let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return Ok(()) };
-        let members = self.settled_members();
+        let members = self.current_members();
         for name in names() {
-            self.look_at(leader, name.clone(), true);
-            members.iter().for_each(|member| self.look_at(*member, name.clone(), false));
+            self.query_metadata(leader, name.clone(), true);
+            members.iter().for_each(|member| self.query_metadata(*member, name.clone(), false));
         }
         members.iter().try_for_each(|member| self.turn(*member))?;
         for name in names() {
             for member in &members {
-                let of = |member: usize| (&self.settings.found[&(name.clone(), member)], self.end(member, &name));
-                if of(*member) != of(leader) {
+                let state_at = |member: usize| (&self.metadata.observed[&(name.clone(), member)], self.first_queue_max_offset(member, &name));
+                if state_at(*member) != state_at(leader) {
                     return Err(format!(
                         "{name} is {:?} at the leader n{leader}, {:?} at n{member}",
-                        of(leader),
-                        of(*member)
+                        state_at(leader),
+                        state_at(*member)
                     ));
                 }
             }
@@ -273,10 +273,10 @@ impl World {
     }
 
     /// Where queue 0 of a topic ends, as far as a member knows.
-    fn end(&self, member: usize, topic: &str) -> Option<i64> {
-        let ends = self.nodes[member].life.as_ref()?.machine.store.view().queue_ends().ends;
+    fn first_queue_max_offset(&self, member: usize, topic: &str) -> Option<i64> {
+        let ends = self.nodes[member].running.as_ref()?.machine.store.view().queue_ends().ends;
         // A damaged message may have been its newest.
-        ends.get(topic)?.get(&0).copied().filter(|_| !self.damage.is_there())
+        ends.get(topic)?.get(&0).copied().filter(|_| !self.corruption.has_occurred())
     }
 }
 
@@ -299,21 +299,21 @@ pub(super) fn create_topic(topic: &str, queues: i64) -> Command {
     command
 }
 
-fn topics(body: &[u8]) -> Result<Fetched, String> {
+fn parse_topics(body: &[u8]) -> Result<Fetched, String> {
     json::from_java(body).map(Fetched::Topics).map_err(|error| error.to_string())
 }
 
 /// They count as newer than whatever is known.
-fn newest_topics(body: &[u8]) -> Result<Fetched, String> {
+fn parse_topics_as_newest(body: &[u8]) -> Result<Fetched, String> {
     let mut table: TopicConfigTable = json::from_java(body).map_err(|error| error.to_string())?;
     table.data_version.state_version = i64::MAX;
     Ok(Fetched::Topics(table))
 }
 
-fn groups(body: &[u8]) -> Result<Fetched, String> {
+fn parse_groups(body: &[u8]) -> Result<Fetched, String> {
     json::from_java(body).map(Fetched::Groups).map_err(|error| error.to_string())
 }
 
-fn delay_offsets(body: &[u8]) -> Result<Fetched, String> {
+fn parse_delay_offsets(body: &[u8]) -> Result<Fetched, String> {
     Ok(Fetched::DelayOffsets(body.to_vec()))
 }

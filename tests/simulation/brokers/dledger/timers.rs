@@ -12,14 +12,14 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueId};
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
-use mqcontainer::store::timers::{Delivery, DueTimer, Heard};
+use mqcontainer::store::timers::{Delivery, DueTimer, ExternalProgress};
 use mqcontainer::store::{self, Append, NewMessage};
 
-use super::clients::Asked;
+use super::clients::RequestKind;
 use super::draws::Fault;
-use super::member::SEGMENT;
+use super::member::SEGMENT_BYTES;
 use super::topic_changes::TopicChanges;
-use super::{Happening, World, run_world, world};
+use super::{SimEvent, World, run_world, new_world};
 
 const TOPIC: &str = "X";
 const SEEDS: u64 = 8;
@@ -40,11 +40,11 @@ pub struct Timers {
     sent: u64,
     handles: Vec<String>,
     /// How far the agreed log was looked through, and what it says, by key.
-    looked: usize,
+    scanned_to: usize,
     waiting: BTreeMap<String, Millis>,
-    came: BTreeSet<String>,
+    delivered: BTreeSet<String>,
     recalled: BTreeSet<String>,
-    copied: usize,
+    rolled_forward: usize,
     changes: TopicChanges,
     /// Those that waited when their topic was deleted.
     cancelled: BTreeSet<String>,
@@ -55,32 +55,32 @@ impl Timers {
         self.waiting.is_empty()
     }
 
-    pub fn answered(&mut self, answer: &Command) {
-        self.handles.extend(answer.ext.get("recallHandle").map(str::to_owned));
+    pub fn on_response(&mut self, response: &Command) {
+        self.handles.extend(response.ext.get("recallHandle").map(str::to_owned));
     }
 
-    pub fn committed(&mut self, log: &[u8]) -> Result<(), String> {
+    pub fn scan_committed(&mut self, log: &[u8]) -> Result<(), String> {
         // Worlds without timers may have a corrupted record in their agreed log, which cannot be judged here.
         if self.sent == 0 {
             return Ok(());
         }
-        let segment = usize::try_from(SEGMENT).unwrap();
+        let segment = usize::try_from(SEGMENT_BYTES).unwrap();
         loop {
-            let file_end = (self.looked / segment + 1) * segment;
-            for record in records(&log[self.looked..file_end.min(log.len())], BodyCrc::Trust).map_while(Result::ok) {
-                self.looked += record.bytes.len();
-                self.judge(&record)?;
+            let file_end = (self.scanned_to / segment + 1) * segment;
+            for record in records(&log[self.scanned_to..file_end.min(log.len())], BodyCrc::Trust).map_while(Result::ok) {
+                self.scanned_to += record.bytes.len();
+                self.check_record(&record)?;
             }
             if log.len() <= file_end {
                 return Ok(());
             }
-            self.looked = file_end;
+            self.scanned_to = file_end;
         }
     }
 
-    fn judge(&mut self, record: &RecordView<'_>) -> Result<(), String> {
+    fn check_record(&mut self, record: &RecordView<'_>) -> Result<(), String> {
         let key = || record.property("UNIQ_KEY").unwrap().to_owned();
-        if self.changes.see(TOPIC, record)? {
+        if self.changes.observe_record(TOPIC, record)? {
             self.cancelled.extend(std::mem::take(&mut self.waiting).into_keys());
         }
         match record.topic {
@@ -93,11 +93,11 @@ impl Timers {
             }
             WHEEL_TIMER if !self.recalled.contains(&key()) => {
                 let time = Millis(record.property("TIMER_DELIVER_MS").unwrap().parse().unwrap());
-                self.copied += usize::from(self.waiting.insert(key(), time).is_some());
+                self.rolled_forward += usize::from(self.waiting.insert(key(), time).is_some());
             }
             // What was past when it came has not waited.
             TOPIC if record.property("TIMER_OUT_MS").is_none() => {}
-            TOPIC if !self.came.insert(key()) => return Err(format!("timer {} comes again", key())),
+            TOPIC if !self.delivered.insert(key()) => return Err(format!("timer {} comes again", key())),
             TOPIC => {
                 let time = self.waiting.remove(&key()).ok_or(format!("timer {} comes, which was recalled", key()))?;
                 if record.store_timestamp < time {
@@ -112,18 +112,18 @@ impl Timers {
 
 impl World {
     pub(super) fn send_timer(&mut self) {
-        if self.is_quiet() {
+        if self.is_load_finished() {
             return;
         }
-        let (pause, delay, recalls) = (10 + self.below(80), self.below(9_000), self.chance.percent(15));
-        self.happens(pause, Happening::SendTimer);
+        let (pause, delay, recalls) = (10 + self.random_below(80), self.random_below(9_000), self.rng.percent(15));
+        self.schedule(pause, SimEvent::SendTimer);
         let Some(leader) = self.leader() else { return };
-        if self.faulty && self.draws.faults.contains(&Fault::Clean) && self.chance.percent(10) {
-            self.clean(leader);
+        if self.is_fault_phase && self.scenario.faults.contains(&Fault::RunRetention) && self.rng.percent(10) {
+            self.run_retention(leader);
         }
         self.timers.sent += 1;
-        let to = match self.timers.changes.are_on {
-            true => self.change_topic(leader, TOPIC, Asked::Timer),
+        let destination = match self.timers.changes.is_enabled {
+            true => self.maybe_change_topic(leader, TOPIC, RequestKind::Timer),
             false => (TOPIC, QueueId(0), 1),
         };
         let command = match self.timers.handles.pop_if(|_| recalls) {
@@ -136,39 +136,39 @@ impl World {
             None => {
                 let properties =
                     format!("UNIQ_KEY\u{1}{}\u{2}TIMER_DELIVER_MS\u{1}{}", self.timers.sent, self.wall().plus(delay));
-                self.message(to, b"timer".to_vec(), Some(&properties))
+                self.send_command(destination, b"timer".to_vec(), Some(&properties))
             }
         };
-        self.ask(leader, command, Asked::Timer);
+        self.send_request(leader, command, RequestKind::Timer);
     }
 
     /// What a planted mistake does after a turn.
-    pub(super) fn mistime(&mut self, member: usize) {
-        let now = self.both(member);
+    pub(super) fn inject_timer_bug(&mut self, member: usize) {
+        let now = self.clocks(member);
         let node = &mut self.nodes[member];
-        let Some(living) = &mut node.life else { return };
-        match (self.timers.bug, living.leads()) {
+        let Some(running) = &mut node.running else { return };
+        match (self.timers.bug, running.is_leader()) {
             (Some(Bug::TrustClock), false) => {
                 let past = TimerCheckpoint {
                     last_read: now.wall,
                     master_queue_offset: i64::MAX,
                     ..TimerCheckpoint::default()
                 };
-                living.machine.store.hear_of_timers(&Heard::decode(&past.encode()).unwrap());
+                running.machine.store.add_external_timer_progress(&ExternalProgress::decode(&past.encode()).unwrap());
             }
             (Some(Bug::DeliverAtOnce), true) => {
-                let store = &mut living.machine.store;
+                let store = &mut running.machine.store;
                 store.deliver_timers(Some(Delivery::Append));
                 for job in store.jobs(now) {
                     let is_wheel = job.name() == "turn timer wheel";
                     let done = job.run(&node.disk);
                     if !is_wheel {
-                        living.inputs.push(Input::Job(done));
+                        running.inputs.push(Input::Job(done));
                         continue;
                     }
                     for event in store.complete(done, now.wall) {
                         let store::Event::TimersDue(due) = event else { continue };
-                        store.append(&due.timers.iter().map(delivered).collect::<Vec<_>>(), now.wall);
+                        store.append(&due.timers.iter().map(delivery_append).collect::<Vec<_>>(), now.wall);
                     }
                 }
             }
@@ -177,7 +177,7 @@ impl World {
     }
 }
 
-fn delivered(timer: &DueTimer) -> Append {
+fn delivery_append(timer: &DueTimer) -> Append {
     let record = RecordView::parse(&timer.record, BodyCrc::Trust).unwrap();
     let message = NewMessage {
         topic: TOPIC.into(),
@@ -196,12 +196,12 @@ fn delivered(timer: &DueTimer) -> Append {
 }
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
-    let mut world = world(seed, None);
+    let mut world = new_world(seed, None);
     // A timer waits as long as a wrong clock says, and no checksum covers the property that holds its time.
-    world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit].contains(fault));
+    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit].contains(fault));
     world.timers.bug = bug;
-    world.timers.changes = TopicChanges::of_seed(seed);
-    world.happens(500, Happening::SendTimer);
+    world.timers.changes = TopicChanges::from_seed(seed);
+    world.schedule(500, SimEvent::SendTimer);
     run_world(&mut world)
         .map_err(|violation| format!("seed {seed}: {violation}; waiting: {:?}", world.timers.waiting.keys()))?;
     Ok(world.timers)
@@ -209,15 +209,15 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
 
 #[test]
 fn timers_of_a_group_come_once() {
-    let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let from = number("SIM_FROM").unwrap_or(0);
-    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
-    let (mut came, mut recalled, mut copied, mut cancelled, mut failed) = (0, 0, 0, 0, Vec::new());
+    let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
+    let from = env_number("SIM_FROM").unwrap_or(0);
+    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let (mut delivered, mut recalled, mut rolled_forward, mut cancelled, mut failed) = (0, 0, 0, 0, Vec::new());
     for seed in seeds.clone() {
         match run(seed, None) {
-            Ok(met) => {
-                (came, recalled, copied) = (came + met.came.len(), recalled + met.recalled.len(), copied + met.copied);
-                cancelled += met.cancelled.len();
+            Ok(timers) => {
+                (delivered, recalled, rolled_forward) = (delivered + timers.delivered.len(), recalled + timers.recalled.len(), rolled_forward + timers.rolled_forward);
+                cancelled += timers.cancelled.len();
             }
             Err(violation) => {
                 println!("{violation}");
@@ -226,23 +226,23 @@ fn timers_of_a_group_come_once() {
         }
     }
     println!(
-        "{came} timers came, {recalled} were recalled, {copied} copied forward, {cancelled} deleted with their topic"
+        "{delivered} timers came, {recalled} were recalled, {rolled_forward} copied forward, {cancelled} deleted with their topic"
     );
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
-    assert!(seeds.end - seeds.start < SEEDS || came.min(recalled).min(copied).min(cancelled) > 0);
+    assert!(seeds.end - seeds.start < SEEDS || delivered.min(recalled).min(rolled_forward).min(cancelled) > 0);
 }
 
 #[test]
-fn planted_bugs_of_timers_are_caught() {
-    for (bug, sign) in [(Bug::TrustClock, "did not become equal"), (Bug::DeliverAtOnce, "comes again")] {
+fn injected_timer_bugs_are_caught() {
+    for (bug, expected_violation) in [(Bug::TrustClock, "did not become equal"), (Bug::DeliverAtOnce, "comes again")] {
         let violation =
-            (0..BUG_SEEDS).find_map(|seed| run(seed, Some(bug)).err().filter(|violation| violation.contains(sign)));
+            (0..BUG_SEEDS).find_map(|seed| run(seed, Some(bug)).err().filter(|violation| violation.contains(expected_violation)));
         println!("{bug:?}: {}", violation.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }
 
 /// The group commits nothing for two seconds, and then the recall a moment after what stands before it.
 #[test]
-fn a_recall_counts_that_is_committed_after_its_timer_was_due() {
+fn a_recall_committed_after_its_timer_was_due_still_applies() {
     assert_eq!([216, 244].map(|seed| run(seed, None).err()), [None, None]);
 }

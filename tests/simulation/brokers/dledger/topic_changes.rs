@@ -7,7 +7,7 @@ use mqcontainer::protocol::record::RecordView;
 use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
 
 use super::World;
-use super::clients::Asked;
+use super::clients::RequestKind;
 use super::settings::create_topic;
 
 /// Queues of a topic that a send creates.
@@ -16,17 +16,17 @@ const QUEUES_MAX: u64 = 4;
 /// What the agreed log says of the topic.
 #[derive(Default)]
 pub struct TopicChanges {
-    pub are_on: bool,
+    pub is_enabled: bool,
     queues: i64,
 }
 
 impl TopicChanges {
-    pub fn of_seed(seed: u64) -> TopicChanges {
-        TopicChanges { are_on: seed % 2 == 1, queues: 0 }
+    pub fn from_seed(seed: u64) -> TopicChanges {
+        TopicChanges { is_enabled: seed % 2 == 1, queues: 0 }
     }
 
     /// Looks at the next record of the agreed log, and returns whether it deletes `topic`.
-    pub fn see(&mut self, topic: &str, record: &RecordView<'_>) -> Result<bool, String> {
+    pub fn observe_record(&mut self, topic: &str, record: &RecordView<'_>) -> Result<bool, String> {
         if record.topic == topic && i64::from(record.queue_id.0) >= self.queues {
             return Err(format!("the message at {} is in a queue that {topic} has not", record.physical_offset));
         }
@@ -44,24 +44,24 @@ impl TopicChanges {
 
 impl World {
     /// Now and then has `leader` change `topic`. Returns where the next message goes.
-    pub(super) fn change_topic(
+    pub(super) fn maybe_change_topic(
         &mut self,
         leader: usize,
         topic: &'static str,
-        asked: Asked,
+        kind: RequestKind,
     ) -> (&'static str, QueueId, u64) {
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0 => {
                 let mut delete = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
                 delete.ext.set("topic", topic);
-                self.ask(leader, delete, asked);
+                self.send_request(leader, delete, kind);
             }
             1..6 => {
-                let queues = 1 + self.chance.below(QUEUES_MAX);
-                self.ask(leader, create_topic(topic, queues.cast_signed()), asked);
+                let queues = 1 + self.rng.below(QUEUES_MAX);
+                self.send_request(leader, create_topic(topic, queues.cast_signed()), kind);
             }
             _ => {}
         }
-        (topic, QueueId(i32::try_from(self.chance.below(QUEUES_MAX)).unwrap()), QUEUES_MAX)
+        (topic, QueueId(i32::try_from(self.rng.below(QUEUES_MAX)).unwrap()), QUEUES_MAX)
     }
 }

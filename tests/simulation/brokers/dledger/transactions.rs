@@ -15,44 +15,44 @@ use mqcontainer::protocol::properties::key;
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 
-use super::clients::Asked;
-use super::member::SEGMENT;
-use super::seeds::number;
+use super::clients::RequestKind;
+use super::member::SEGMENT_BYTES;
+use super::seeds::env_number;
 use super::topic_changes::TopicChanges;
-use super::{Happening, World, run_world, world};
+use super::{SimEvent, World, run_world, new_world};
 
 /// Where committed messages go.
 pub const TOPIC: &str = "X";
 /// Of every member.
-pub const KEYS: &str = "transactionTimeOut = 200\ntransactionCheckInterval = 400\ntransactionCheckMax = 1000";
+pub const CONFIG_LINES: &str = "transactionTimeOut = 200\ntransactionCheckInterval = 400\ntransactionCheckMax = 1000";
 
 const SEEDS: u64 = 10;
 const HEARTBEAT: &str = r#"{"clientID":"c","consumerDataSet":[],"producerDataSet":[{"groupName":"p"}]}"#;
 
 /// Planted where the world drives the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mistake {
+enum TransactionBug {
     /// The saved offset passes half messages that are open.
     OffsetAhead,
     /// An end is answered before it is in the log of the group.
-    AnswerAtOnce,
+    RespondBeforeCommit,
     /// A copy of a half message counts as a transaction of its own.
-    CopyApart,
+    CopyAsNewTransaction,
 }
 
 /// A producer's word on a half message.
 #[derive(Clone, Copy, Debug)]
-pub struct Word {
+pub struct HalfMessageRef {
     number: usize,
-    place: (QueueOffset, PhysicalOffset),
+    offsets: (QueueOffset, PhysicalOffset),
 }
 
 /// What a request was for.
 #[derive(Clone, Copy, Debug)]
-pub enum Purpose {
+pub enum TransactionRequest {
     Prepare(usize),
     End(usize),
-    Nothing,
+    Other,
 }
 
 #[derive(Default)]
@@ -60,56 +60,56 @@ struct Transaction {
     commits: bool,
     /// The group has agreed on its half message.
     is_prepared: bool,
-    is_answered: bool,
+    is_end_acknowledged: bool,
     is_readable: bool,
     /// Its topic was deleted after it was prepared.
     is_cancelled: bool,
 }
 
 impl Transaction {
-    fn is_owed(&self) -> bool {
+    fn is_expected(&self) -> bool {
         self.commits && self.is_prepared && !self.is_readable && !self.is_cancelled
     }
 }
 
 #[derive(Default)]
 pub struct Transactions {
-    pub are_on: bool,
-    mistake: Option<Mistake>,
+    pub is_enabled: bool,
+    bug: Option<TransactionBug>,
     all: Vec<Transaction>,
     checks: usize,
     changes: TopicChanges,
     /// How far the agreed log was looked through.
-    looked: usize,
+    scanned_to: usize,
 }
 
 impl Transactions {
     pub fn are_done(&self) -> bool {
-        !self.all.iter().any(Transaction::is_owed)
+        !self.all.iter().any(Transaction::is_expected)
     }
 
-    fn readable(&self) -> usize {
-        self.all.iter().filter(|ended| ended.is_readable).count()
+    fn readable_count(&self) -> usize {
+        self.all.iter().filter(|transaction| transaction.is_readable).count()
     }
 
     /// Looks at what the group has agreed on since the last time.
-    pub fn agreed(&mut self, log: &[u8]) -> Result<(), String> {
-        let segment = usize::try_from(SEGMENT).unwrap();
-        while self.are_on && self.looked < log.len() {
-            match RecordView::parse(&log[self.looked..], BodyCrc::Trust) {
+    pub fn scan_committed(&mut self, log: &[u8]) -> Result<(), String> {
+        let segment = usize::try_from(SEGMENT_BYTES).unwrap();
+        while self.is_enabled && self.scanned_to < log.len() {
+            match RecordView::parse(&log[self.scanned_to..], BodyCrc::Trust) {
                 Ok(record) => {
-                    self.looked += record.bytes.len();
-                    self.see(&record)?;
+                    self.scanned_to += record.bytes.len();
+                    self.check_record(&record)?;
                 }
                 Err(RecordError::NeedMore { .. }) => break,
-                Err(_) => self.looked = (self.looked / segment + 1) * segment,
+                Err(_) => self.scanned_to = (self.scanned_to / segment + 1) * segment,
             }
         }
         Ok(())
     }
 
-    fn see(&mut self, record: &RecordView<'_>) -> Result<(), String> {
-        if self.changes.see(TOPIC, record)? {
+    fn check_record(&mut self, record: &RecordView<'_>) -> Result<(), String> {
+        if self.changes.observe_record(TOPIC, record)? {
             self.all.iter_mut().for_each(|transaction| transaction.is_cancelled = transaction.is_prepared);
         }
         if !matches!(record.topic, TOPIC | topic_name::TRANSACTION_HALF) {
@@ -130,9 +130,9 @@ impl Transactions {
         if !transaction.commits || std::mem::replace(&mut transaction.is_readable, true) {
             return Err(format!("transaction {number} has come once too often, at {}", record.physical_offset));
         }
-        let expected = (self.readable() - 1).to_string();
+        let expected = (self.readable_count() - 1).to_string();
         let found = record.property(key::INNER_MULTI_QUEUE_OFFSET);
-        if !self.changes.are_on && found != Some(&expected) {
+        if !self.changes.is_enabled && found != Some(&expected) {
             return Err(format!("message {expected} of the lite topic has the number {found:?}"));
         }
         Ok(())
@@ -141,48 +141,48 @@ impl Transactions {
 
 impl World {
     /// The producer shows itself to the leader, and begins another transaction.
-    pub(super) fn prepare(&mut self) {
-        let pause = 20 + self.below(100);
-        self.happens(pause, Happening::Prepare);
+    pub(super) fn prepare_transaction(&mut self) {
+        let pause = 20 + self.random_below(100);
+        self.schedule(pause, SimEvent::PrepareTransaction);
         let Some(leader) = self.leader() else { return };
-        let beat =
+        let heartbeat =
             Command { code: request::HEART_BEAT, body: HEARTBEAT.as_bytes().to_vec().into(), ..Command::default() };
-        self.ask(leader, beat, Asked::Transaction(Purpose::Nothing));
-        if !self.is_quiet() {
-            self.transactions.all.push(Transaction { commits: self.chance.percent(70), ..Transaction::default() });
+        self.send_request(leader, heartbeat, RequestKind::Transaction(TransactionRequest::Other));
+        if !self.is_load_finished() {
+            self.transactions.all.push(Transaction { commits: self.rng.percent(70), ..Transaction::default() });
             self.send_half(leader, self.transactions.all.len() - 1);
         }
     }
 
     fn send_half(&mut self, member: usize, number: usize) {
-        let (to, lite) = match self.transactions.changes.are_on {
-            true => (self.change_topic(member, TOPIC, Asked::Transaction(Purpose::Nothing)), ""),
+        let (to, lite) = match self.transactions.changes.is_enabled {
+            true => (self.maybe_change_topic(member, TOPIC, RequestKind::Transaction(TransactionRequest::Other)), ""),
             false => ((TOPIC, QueueId(0), 1), "INNER_MULTI_DISPATCH\u{1}%LMQ%$X$l"),
         };
         let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}{lite}");
-        let command = self.message(to, number.to_string().into_bytes(), Some(&properties));
-        self.ask(member, command, Asked::Transaction(Purpose::Prepare(number)));
+        let command = self.send_command(to, number.to_string().into_bytes(), Some(&properties));
+        self.send_request(member, command, RequestKind::Transaction(TransactionRequest::Prepare(number)));
     }
 
-    pub(super) fn transaction_answered(&mut self, member: usize, purpose: Purpose, answer: &Command) {
+    pub(super) fn on_transaction_response(&mut self, member: usize, purpose: TransactionRequest, response: &Command) {
         match purpose {
-            _ if answer.code != response::SUCCESS => {}
-            Purpose::Prepare(number) => {
-                let header = SendResponse::decode(&answer.ext).unwrap();
-                self.decide(Word {
+            _ if response.code != response::SUCCESS => {}
+            TransactionRequest::Prepare(number) => {
+                let header = SendResponse::decode(&response.ext).unwrap();
+                self.schedule_end_transaction(HalfMessageRef {
                     number,
-                    place: (header.queue_offset, message_id::decode(header.msg_id).unwrap().1),
+                    offsets: (header.queue_offset, message_id::decode(header.msg_id).unwrap().1),
                 });
-                if self.transactions.mistake == Some(Mistake::OffsetAhead) {
-                    self.move_offset(member, header.queue_offset + 1);
+                if self.transactions.bug == Some(TransactionBug::OffsetAhead) {
+                    self.move_half_offset(member, header.queue_offset + 1);
                 }
             }
-            Purpose::End(number) => self.transactions.all[number].is_answered = true,
-            Purpose::Nothing => {}
+            TransactionRequest::End(number) => self.transactions.all[number].is_end_acknowledged = true,
+            TransactionRequest::Other => {}
         }
     }
 
-    fn move_offset(&mut self, member: usize, to: QueueOffset) {
+    fn move_half_offset(&mut self, member: usize, to: QueueOffset) {
         let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
         for (name, value) in [
             ("consumerGroup", GROUP),
@@ -192,29 +192,29 @@ impl World {
         ] {
             command.ext.set(name, value);
         }
-        self.ask(member, command, Asked::Transaction(Purpose::Nothing));
+        self.send_request(member, command, RequestKind::Transaction(TransactionRequest::Other));
     }
 
     /// The producer says it never, once or twice, soon or after some checks.
-    fn decide(&mut self, word: Word) {
-        let times = if self.faulty { self.below(3) } else { 1 };
+    fn schedule_end_transaction(&mut self, half_message: HalfMessageRef) {
+        let times = if self.is_fault_phase { self.random_below(3) } else { 1 };
         for _ in 0..times {
-            let within = if self.faulty && self.chance.percent(30) { 1_500 } else { 10 };
-            let after = self.below(within);
-            self.happens(after, Happening::EndTransaction(word));
+            let max_delay = if self.is_fault_phase && self.rng.percent(30) { 1_500 } else { 10 };
+            let after = self.random_below(max_delay);
+            self.schedule(after, SimEvent::EndTransaction(half_message));
         }
     }
 
-    pub(super) fn end_transaction(&mut self, Word { number, place }: Word) {
+    pub(super) fn end_transaction(&mut self, HalfMessageRef { number, offsets }: HalfMessageRef) {
         let Some(leader) = self.leader() else { return };
         let transaction = &mut self.transactions.all[number];
-        transaction.is_answered |= self.transactions.mistake == Some(Mistake::AnswerAtOnce);
+        transaction.is_end_acknowledged |= self.transactions.bug == Some(TransactionBug::RespondBeforeCommit);
         let mut command = Command { code: request::END_TRANSACTION, ..Command::default() };
         let id = number.to_string();
         EndTransaction {
             producer_group: "p",
-            tran_state_table_offset: place.0,
-            commit_log_offset: place.1,
+            tran_state_table_offset: offsets.0,
+            commit_log_offset: offsets.1,
             commit_or_rollback: if transaction.commits {
                 sys_flag::TRANSACTION_COMMIT
             } else {
@@ -225,37 +225,37 @@ impl World {
             ..EndTransaction::default()
         }
         .encode(&mut command.ext);
-        self.tell(|| format!("n{leader} is to end transaction {number} at {place:?}"));
-        self.ask(leader, command, Asked::Transaction(Purpose::End(number)));
+        self.trace(|| format!("n{leader} is to end transaction {number} at {offsets:?}"));
+        self.send_request(leader, command, RequestKind::Transaction(TransactionRequest::End(number)));
     }
 
     /// A member asks the producer.
-    pub(super) fn checked(&mut self, member: usize, check: &Command) -> Result<(), String> {
+    pub(super) fn on_transaction_check(&mut self, member: usize, check: &Command) -> Result<(), String> {
         let header = CheckTransactionState::decode(&check.ext).unwrap();
         let number: usize = header.transaction_id.unwrap().parse().unwrap();
-        self.tell(|| format!("n{member} asks about transaction {number}"));
+        self.trace(|| format!("n{member} asks about transaction {number}"));
         self.transactions.checks += 1;
         let transaction = &self.transactions.all[number];
-        if self.transactions.mistake == Some(Mistake::CopyApart) {
+        if self.transactions.bug == Some(TransactionBug::CopyAsNewTransaction) {
             self.send_half(member, number);
-        } else if transaction.is_readable || transaction.is_answered {
+        } else if transaction.is_readable || transaction.is_end_acknowledged {
             return Err(format!("n{member} asks about transaction {number}, which has ended"));
         }
-        self.decide(Word { number, place: (header.tran_state_table_offset, header.commit_log_offset) });
+        self.schedule_end_transaction(HalfMessageRef { number, offsets: (header.tran_state_table_offset, header.commit_log_offset) });
         Ok(())
     }
 }
 
 /// Commits and checks of one seed.
-fn run(seed: u64, mistake: Option<Mistake>) -> Result<[usize; 2], String> {
-    let mut world = world(seed, None);
+fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
+    let mut world = new_world(seed, None);
     world.transactions =
-        Transactions { are_on: true, mistake, changes: TopicChanges::of_seed(seed), ..Transactions::default() };
-    world.happens(500, Happening::Prepare);
+        Transactions { is_enabled: true, bug, changes: TopicChanges::from_seed(seed), ..Transactions::default() };
+    world.schedule(500, SimEvent::PrepareTransaction);
     let outcome = run_world(&mut world);
     let all = &world.transactions.all;
-    match (outcome, all.iter().position(Transaction::is_owed)) {
-        (Ok(_), _) => Ok([world.transactions.readable(), world.transactions.checks]),
+    match (outcome, all.iter().position(Transaction::is_expected)) {
+        (Ok(_), _) => Ok([world.transactions.readable_count(), world.transactions.checks]),
         (Err(violation), Some(number)) if !violation.starts_with("at ") => {
             Err(format!("transaction {number} never came; {violation}"))
         }
@@ -265,12 +265,12 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<[usize; 2], String> {
 
 #[test]
 fn transaction_seeds() {
-    let from = number("SIM_FROM").unwrap_or(0);
-    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let from = env_number("SIM_FROM").unwrap_or(0);
+    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (mut commits, mut checks, mut failed) = (0, 0, Vec::new());
     for seed in seeds {
         match run(seed, None) {
-            Ok(met) => (commits, checks) = (commits + met[0], checks + met[1]),
+            Ok(counts) => (commits, checks) = (commits + counts[0], checks + counts[1]),
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
     }
@@ -279,15 +279,15 @@ fn transaction_seeds() {
 }
 
 #[test]
-fn transaction_mistakes_are_caught() {
-    let mistakes = [
-        (Mistake::OffsetAhead, "never came"),
-        (Mistake::AnswerAtOnce, "which has ended"),
-        (Mistake::CopyApart, "once too often"),
+fn injected_transaction_bugs_are_caught() {
+    let bugs = [
+        (TransactionBug::OffsetAhead, "never came"),
+        (TransactionBug::RespondBeforeCommit, "which has ended"),
+        (TransactionBug::CopyAsNewTransaction, "once too often"),
     ];
-    for (mistake, rule) in mistakes {
+    for (bug, expected_violation) in bugs {
         let caught =
-            (0..3 * SEEDS).find(|seed| run(*seed, Some(mistake)).is_err_and(|violation| violation.contains(rule)));
-        println!("{mistake:?}: seed {}", caught.unwrap_or_else(|| panic!("{mistake:?} is not caught")));
+            (0..3 * SEEDS).find(|seed| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation)));
+        println!("{bug:?}: seed {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }

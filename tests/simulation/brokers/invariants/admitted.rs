@@ -6,7 +6,7 @@ pub fn check(leads: bool) -> Result<(), String> {
 }
 
 #[test]
-fn a_follower_that_is_let_in_early_is_noticed() {
+fn a_follower_accepted_too_early_is_detected() {
     assert_eq!(check(true), Ok(()));
     assert!(check(false).is_err());
 }

@@ -2,18 +2,18 @@
 
 /// What the group has committed, as the first member that knew had it.
 #[derive(Debug, Default)]
-pub struct Agreed {
+pub struct CommittedLog {
     pub bytes: Vec<u8>,
 }
 
-impl Agreed {
+impl CommittedLog {
     /// A member has committed these bytes at `at`, and everything below.
     pub fn commit(&mut self, member: usize, at: usize, bytes: &[u8]) -> Result<(), String> {
         let known = self.bytes.get(at..).ok_or(format!("n{member} commits {at} before what is below"))?;
-        let (same, new) = bytes.split_at(known.len().min(bytes.len()));
+        let (overlap, new) = bytes.split_at(known.len().min(bytes.len()));
         // As a rule they are: one look at all of them costs less than one at each.
-        if known[..same.len()] != *same {
-            let index = known.iter().zip(same).take_while(|(known, byte)| known == byte).count();
+        if known[..overlap.len()] != *overlap {
+            let index = known.iter().zip(overlap).take_while(|(known, byte)| known == byte).count();
             return Err(format!("n{member} has committed other bytes at {}", at + index));
         }
         self.bytes.extend_from_slice(new);
@@ -22,11 +22,11 @@ impl Agreed {
 }
 
 #[test]
-fn other_bytes_are_noticed() {
-    let mut agreed = Agreed::default();
-    assert_eq!(agreed.commit(0, 0, b"abc"), Ok(()));
-    assert_eq!(agreed.commit(1, 1, b"bcd"), Ok(()));
-    assert_eq!(agreed.bytes, b"abcd");
-    assert!(agreed.commit(2, 2, b"cX").is_err());
-    assert!(agreed.commit(2, 9, b"z").is_err());
+fn conflicting_committed_bytes_are_detected() {
+    let mut log = CommittedLog::default();
+    assert_eq!(log.commit(0, 0, b"abc"), Ok(()));
+    assert_eq!(log.commit(1, 1, b"bcd"), Ok(()));
+    assert_eq!(log.bytes, b"abcd");
+    assert!(log.commit(2, 2, b"cX").is_err());
+    assert!(log.commit(2, 9, b"z").is_err());
 }

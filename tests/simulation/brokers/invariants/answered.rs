@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 
 /// Requests of one life of a broker.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct PendingRequests {
     waiting: BTreeSet<u64>,
 }
 
-impl Answers {
-    pub fn asked(&mut self, request: u64) {
+impl PendingRequests {
+    pub fn on_request(&mut self, request: u64) {
         self.waiting.insert(request);
     }
 
-    pub fn answered(&mut self, request: u64) -> Result<(), String> {
+    pub fn on_response(&mut self, request: u64) -> Result<(), String> {
         if self.waiting.remove(&request) { Ok(()) } else { Err(format!("request {request} was answered again")) }
     }
 
     /// The broker died: nobody waits any more.
-    pub fn died(&mut self) {
+    pub fn on_broker_crash(&mut self) {
         self.waiting.clear();
     }
 
-    pub fn check_none_waits(&self) -> Result<(), String> {
+    pub fn check_none_pending(&self) -> Result<(), String> {
         if self.waiting.is_empty() {
             Ok(())
         } else {
@@ -32,13 +32,13 @@ impl Answers {
 }
 
 #[test]
-fn two_answers_and_none_are_noticed() {
-    let mut answers = Answers::default();
-    answers.asked(1);
-    answers.asked(2);
-    assert_eq!(answers.answered(1), Ok(()));
-    assert!(answers.answered(1).is_err());
-    assert!(answers.check_none_waits().is_err());
-    answers.died();
-    assert_eq!(answers.check_none_waits(), Ok(()));
+fn duplicate_and_missing_responses_are_detected() {
+    let mut pending = PendingRequests::default();
+    pending.on_request(1);
+    pending.on_request(2);
+    assert_eq!(pending.on_response(1), Ok(()));
+    assert!(pending.on_response(1).is_err());
+    assert!(pending.check_none_pending().is_err());
+    pending.on_broker_crash();
+    assert_eq!(pending.check_none_pending(), Ok(()));
 }

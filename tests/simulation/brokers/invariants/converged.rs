@@ -9,14 +9,14 @@ pub fn check(leader: i64, followers: &[i64]) -> Result<(), String> {
 }
 
 /// Everybody takes part.
-pub fn check_none_joins(joining: usize) -> Result<(), String> {
-    if joining == 0 { Ok(()) } else { Err(format!("{joining} brokers still join their group")) }
+pub fn check_none_pre_online(pre_online: usize) -> Result<(), String> {
+    if pre_online == 0 { Ok(()) } else { Err(format!("{pre_online} brokers still join their group")) }
 }
 
 #[test]
-fn a_follower_left_behind_is_noticed() {
+fn a_lagging_follower_is_detected() {
     assert_eq!(check(10, &[10, 10]), Ok(()));
     assert!(check(10, &[10, 9]).is_err());
-    assert_eq!(check_none_joins(0), Ok(()));
-    assert!(check_none_joins(1).is_err());
+    assert_eq!(check_none_pre_online(0), Ok(()));
+    assert!(check_none_pre_online(1).is_err());
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 /// Messages that somebody was told of: where each begins, by queue and number.
 #[derive(Debug, Default)]
-pub struct Delivered {
-    pub places: BTreeMap<(i32, i64), i64>,
+pub struct ObservedMessages {
+    pub physical_offsets: BTreeMap<(i32, i64), i64>,
 }
 
-impl Delivered {
+impl ObservedMessages {
     /// A producer or consumer was told of a message.
-    pub fn tell(&mut self, queue: i32, number: i64, physical: i64) -> Result<(), String> {
-        match self.places.insert((queue, number), physical) {
-            Some(other) if other != physical => {
-                Err(format!("message {number} of queue {queue} lay at {other} and lies at {physical} now"))
+    pub fn record(&mut self, queue: i32, queue_offset: i64, physical_offset: i64) -> Result<(), String> {
+        match self.physical_offsets.insert((queue, queue_offset), physical_offset) {
+            Some(other) if other != physical_offset => {
+                Err(format!("message {queue_offset} of queue {queue} lay at {other} and lies at {physical_offset} now"))
             }
             _ => Ok(()),
         }
@@ -29,12 +29,12 @@ pub fn check_next(queue: i32, from: i64, next: i64) -> Result<(), String> {
 }
 
 #[test]
-fn another_message_under_a_number_is_noticed() {
-    let mut delivered = Delivered::default();
-    assert_eq!(delivered.tell(0, 1, 100), Ok(()));
-    assert_eq!(delivered.tell(0, 1, 100), Ok(()));
-    assert_eq!(delivered.tell(1, 1, 200), Ok(()));
-    assert!(delivered.tell(0, 1, 200).is_err());
+fn a_different_message_at_the_same_queue_offset_is_detected() {
+    let mut observed = ObservedMessages::default();
+    assert_eq!(observed.record(0, 1, 100), Ok(()));
+    assert_eq!(observed.record(0, 1, 100), Ok(()));
+    assert_eq!(observed.record(1, 1, 200), Ok(()));
+    assert!(observed.record(0, 1, 200).is_err());
     assert_eq!(check_next(0, 5, 5), Ok(()));
     assert!(check_next(0, 5, 4).is_err());
 }

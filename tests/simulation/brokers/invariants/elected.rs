@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 /// Who has led which term: member and life.
 #[derive(Debug, Default)]
-pub struct Elected(BTreeMap<i32, (usize, u64)>);
+pub struct LeadersByTerm(BTreeMap<i32, (usize, u64)>);
 
-impl Elected {
+impl LeadersByTerm {
     /// A life of a member leads a term; whether that is news.
-    pub fn leads(&mut self, term: i32, member: usize, life: u64) -> Result<bool, String> {
-        match self.0.insert(term, (member, life)) {
-            Some(first) if first != (member, life) => Err(format!(
-                "term {term} has two leaders: n{} in life {} and n{member} in life {life}",
+    pub fn record_leader(&mut self, term: i32, member: usize, incarnation: u64) -> Result<bool, String> {
+        match self.0.insert(term, (member, incarnation)) {
+            Some(first) if first != (member, incarnation) => Err(format!(
+                "term {term} has two leaders: n{} in life {} and n{member} in life {incarnation}",
                 first.0, first.1
             )),
             known => Ok(known.is_none()),
@@ -20,11 +20,11 @@ impl Elected {
 }
 
 #[test]
-fn two_leaders_of_a_term_are_noticed() {
-    let mut elected = Elected::default();
-    assert_eq!(elected.leads(1, 0, 1), Ok(true));
-    assert_eq!(elected.leads(1, 0, 1), Ok(false));
-    assert_eq!(elected.leads(2, 1, 1), Ok(true));
-    assert!(elected.leads(1, 0, 2).is_err());
-    assert!(elected.leads(2, 0, 2).is_err());
+fn two_leaders_in_one_term_are_detected() {
+    let mut leaders = LeadersByTerm::default();
+    assert_eq!(leaders.record_leader(1, 0, 1), Ok(true));
+    assert_eq!(leaders.record_leader(1, 0, 1), Ok(false));
+    assert_eq!(leaders.record_leader(2, 1, 1), Ok(true));
+    assert!(leaders.record_leader(1, 0, 2).is_err());
+    assert!(leaders.record_leader(2, 0, 2).is_err());
 }

@@ -9,7 +9,7 @@ pub fn check(writer: usize, others: &[usize]) -> Result<(), String> {
 }
 
 #[test]
-fn a_second_writer_is_noticed() {
+fn a_second_writer_is_detected() {
     assert_eq!(check(0, &[]), Ok(()));
     assert!(check(0, &[2]).is_err());
 }

@@ -13,7 +13,7 @@ pub fn check(at: i64, leader: &[u8], follower: &[u8]) -> Result<(), String> {
 }
 
 #[test]
-fn a_turned_bit_is_noticed() {
+fn a_flipped_bit_is_detected() {
     assert_eq!(check(7, b"abc", b"abc"), Ok(()));
     assert!(check(7, b"abc", b"abd").is_err());
 }

@@ -6,41 +6,41 @@ use mqcontainer::raft::HardState;
 /// A member says something; `disk` is what it would find after a loss of power.
 pub fn check(me: MemberId, to: MemberId, message: &Message, disk: &HardState) -> Result<(), String> {
     let voted_for = |candidate: MemberId| disk.term > message.term() || disk.voted_for == Some(candidate);
-    let is_kept = match message {
+    let is_persisted = match message {
         Message::Vote { term, .. } => disk.term >= *term && voted_for(me),
         Message::VoteAnswer { term, granted: true } => disk.term >= *term && voted_for(to),
         Message::Heartbeat { term, .. } | Message::HeartbeatAnswer { term, .. } => disk.term >= *term,
         _ => true,
     };
-    if is_kept { Ok(()) } else { Err(format!("{me} says {message:?} to {to}, and its disk has {disk:?}")) }
+    if is_persisted { Ok(()) } else { Err(format!("{me} says {message:?} to {to}, and its disk has {disk:?}")) }
 }
 
 /// Other promises are on disk.
 pub fn check_monotone(before: &HardState, after: &HardState) -> Result<(), String> {
     let same_term = before.term == after.term;
-    let has_turned = same_term && before.voted_for.is_some() && before.voted_for != after.voted_for;
-    if before.term > after.term || has_turned || before.membership.id > after.membership.id {
+    let has_changed_vote = same_term && before.voted_for.is_some() && before.voted_for != after.voted_for;
+    if before.term > after.term || has_changed_vote || before.membership.id > after.membership.id {
         return Err(format!("promises go back: {before:?}, then {after:?}"));
     }
     Ok(())
 }
 
 #[test]
-fn a_promise_that_is_not_on_disk_is_noticed() {
+fn an_unpersisted_vote_or_term_is_detected() {
     use mqcontainer::raft::Term;
-    let hard = |term: i32, voted_for: Option<u32>| HardState {
+    let hard_state = |term: i32, voted_for: Option<u32>| HardState {
         term: Term(term),
         voted_for: voted_for.map(MemberId),
         ..HardState::default()
     };
     let vote = Message::VoteAnswer { term: Term(2), granted: true };
     let [me, to] = [0, 1].map(MemberId);
-    assert_eq!(check(me, to, &vote, &hard(2, Some(1))), Ok(()));
-    assert_eq!(check(me, to, &vote, &hard(3, None)), Ok(()));
-    assert!(check(me, to, &vote, &hard(2, None)).is_err());
-    assert!(check(me, to, &vote, &hard(1, Some(1))).is_err());
-    assert_eq!(check_monotone(&hard(1, None), &hard(1, Some(1))), Ok(()));
-    assert_eq!(check_monotone(&hard(1, Some(0)), &hard(2, None)), Ok(()));
-    assert!(check_monotone(&hard(1, Some(0)), &hard(1, None)).is_err());
-    assert!(check_monotone(&hard(2, None), &hard(1, None)).is_err());
+    assert_eq!(check(me, to, &vote, &hard_state(2, Some(1))), Ok(()));
+    assert_eq!(check(me, to, &vote, &hard_state(3, None)), Ok(()));
+    assert!(check(me, to, &vote, &hard_state(2, None)).is_err());
+    assert!(check(me, to, &vote, &hard_state(1, Some(1))).is_err());
+    assert_eq!(check_monotone(&hard_state(1, None), &hard_state(1, Some(1))), Ok(()));
+    assert_eq!(check_monotone(&hard_state(1, Some(0)), &hard_state(2, None)), Ok(()));
+    assert!(check_monotone(&hard_state(1, Some(0)), &hard_state(1, None)).is_err());
+    assert!(check_monotone(&hard_state(2, None), &hard_state(1, None)).is_err());
 }

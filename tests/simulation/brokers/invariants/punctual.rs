@@ -5,7 +5,7 @@
 const SLACK_MILLIS: i64 = 100;
 
 /// A message comes; `early` is by how much before its time, by each clock.
-pub fn check_time(body: &str, early: [i64; 2]) -> Result<(), String> {
+pub fn check_not_early(body: &str, early: [i64; 2]) -> Result<(), String> {
     if early.into_iter().all(|early| early > SLACK_MILLIS) {
         return Err(format!("the delayed message {body} comes too early, by {early:?} ms"));
     }
@@ -13,20 +13,20 @@ pub fn check_time(body: &str, early: [i64; 2]) -> Result<(), String> {
 }
 
 /// Everything is whole for long; where those are that are due and have not come.
-pub fn check_all_came(waiting: &[i64]) -> Result<(), String> {
+pub fn check_all_delivered(waiting: &[i64]) -> Result<(), String> {
     match waiting.first() {
-        Some(begin) => {
-            Err(format!("the delayed message at {begin} has not come, nor have {} others", waiting.len() - 1))
+        Some(offset) => {
+            Err(format!("the delayed message at {offset} has not come, nor have {} others", waiting.len() - 1))
         }
         None => Ok(()),
     }
 }
 
 #[test]
-fn messages_that_come_early_or_never_are_noticed() {
-    assert_eq!(check_time("1", [0, -5_000]), Ok(()));
-    assert_eq!(check_time("1", [5_000, 0]), Ok(()));
-    assert!(check_time("1", [5_000, 3_600_000]).is_err());
-    assert_eq!(check_all_came(&[]), Ok(()));
-    assert!(check_all_came(&[100]).is_err());
+fn early_and_missing_deliveries_are_detected() {
+    assert_eq!(check_not_early("1", [0, -5_000]), Ok(()));
+    assert_eq!(check_not_early("1", [5_000, 0]), Ok(()));
+    assert!(check_not_early("1", [5_000, 3_600_000]).is_err());
+    assert_eq!(check_all_delivered(&[]), Ok(()));
+    assert!(check_all_delivered(&[100]).is_err());
 }

@@ -5,97 +5,97 @@ use std::collections::BTreeSet;
 
 /// What somebody asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum MetadataChange {
     /// These settings, whatever was before.
     Set(i64),
     /// These, unless there are others: what a message does to its topic.
-    Need(i64),
+    CreateIfAbsent(i64),
     /// Nothing of that name.
     Delete,
 }
 
 /// All that was asked for under one name.
 #[derive(Clone, Debug)]
-pub struct History {
+pub struct ChangeHistory {
     /// What may be, of what was decided; none where there is nothing.
     base: BTreeSet<Option<i64>>,
     /// Not acknowledged, in the order in which they were asked for.
-    open: Vec<(u64, Wish)>,
+    unacknowledged: Vec<(u64, MetadataChange)>,
 }
 
-impl Default for History {
+impl Default for ChangeHistory {
     fn default() -> Self {
-        History { base: BTreeSet::from([None]), open: Vec::new() }
+        ChangeHistory { base: BTreeSet::from([None]), unacknowledged: Vec::new() }
     }
 }
 
-fn after(before: &BTreeSet<Option<i64>>, wish: Wish) -> BTreeSet<Option<i64>> {
-    match wish {
-        Wish::Set(settings) => BTreeSet::from([Some(settings)]),
-        Wish::Delete => BTreeSet::from([None]),
-        Wish::Need(settings) => before.iter().map(|known| known.or(Some(settings))).collect(),
+fn apply_change(before: &BTreeSet<Option<i64>>, change: MetadataChange) -> BTreeSet<Option<i64>> {
+    match change {
+        MetadataChange::Set(settings) => BTreeSet::from([Some(settings)]),
+        MetadataChange::Delete => BTreeSet::from([None]),
+        MetadataChange::CreateIfAbsent(settings) => before.iter().map(|known| known.or(Some(settings))).collect(),
     }
 }
 
-impl History {
+impl ChangeHistory {
     /// It is asked for now; numbers grow.
-    pub fn ask(&mut self, number: u64, wish: Wish) {
-        self.open.push((number, wish));
+    pub fn request(&mut self, number: u64, change: MetadataChange) {
+        self.unacknowledged.push((number, change));
     }
 
     /// It is acknowledged, and with it decided what was asked for before.
     pub fn acknowledge(&mut self, number: u64) {
-        let Some(index) = self.open.iter().position(|(open, _)| *open == number) else { return };
-        let (_, wish) = self.open[index];
-        self.base = after(&self.reach(index), wish);
-        self.open.drain(..=index);
+        let Some(index) = self.unacknowledged.iter().position(|(open, _)| *open == number) else { return };
+        let (_, change) = self.unacknowledged[index];
+        self.base = apply_change(&self.possible_values(index), change);
+        self.unacknowledged.drain(..=index);
     }
 
     /// What may be after the first so many that are open.
-    fn reach(&self, count: usize) -> BTreeSet<Option<i64>> {
-        self.open[..count].iter().fold(self.base.clone(), |mut reached, (_, wish)| {
-            let more = after(&reached, *wish);
+    fn possible_values(&self, count: usize) -> BTreeSet<Option<i64>> {
+        self.unacknowledged[..count].iter().fold(self.base.clone(), |mut reached, (_, change)| {
+            let more = apply_change(&reached, *change);
             reached.extend(more);
             reached
         })
     }
 
     /// Whether it was deleted at the last that is known, and nobody has asked for it since.
-    pub fn is_gone(&self) -> bool {
-        self.open.is_empty() && self.base == BTreeSet::from([None])
+    pub fn is_deleted(&self) -> bool {
+        self.unacknowledged.is_empty() && self.base == BTreeSet::from([None])
     }
 
     /// A leader has these settings, or none.
     pub fn check(&self, name: &str, leader: usize, found: Option<i64>) -> Result<(), String> {
-        let may_be = self.reach(self.open.len());
-        if may_be.contains(&found) {
+        let allowed_values = self.possible_values(self.unacknowledged.len());
+        if allowed_values.contains(&found) {
             return Ok(());
         }
-        Err(format!("n{leader} leads and has {found:?} for {name}, where only {may_be:?} may be"))
+        Err(format!("n{leader} leads and has {found:?} for {name}, where only {allowed_values:?} may be"))
     }
 }
 
 #[test]
-fn what_was_acknowledged_is_there_until_something_else_was_asked_for() {
-    let check = |history: &History, allowed: &[Option<i64>]| {
+fn acknowledged_metadata_persists_until_another_change_is_requested() {
+    let check = |history: &ChangeHistory, allowed: &[Option<i64>]| {
         for found in [None, Some(1), Some(2), Some(3)] {
             assert_eq!(history.check("t", 0, found).is_ok(), allowed.contains(&found), "{found:?} {history:?}");
         }
     };
-    let mut history = History::default();
+    let mut history = ChangeHistory::default();
     check(&history, &[None]);
-    history.ask(1, Wish::Set(1));
+    history.request(1, MetadataChange::Set(1));
     check(&history, &[None, Some(1)]);
     history.acknowledge(1);
     // A leader without the topic, or with other settings, has lost it.
     check(&history, &[Some(1)]);
-    history.ask(2, Wish::Set(2));
-    history.ask(3, Wish::Need(3));
+    history.request(2, MetadataChange::Set(2));
+    history.request(3, MetadataChange::CreateIfAbsent(3));
     check(&history, &[Some(1), Some(2)]);
     history.acknowledge(3);
     check(&history, &[Some(1), Some(2)]);
-    history.ask(4, Wish::Delete);
-    history.ask(5, Wish::Need(3));
+    history.request(4, MetadataChange::Delete);
+    history.request(5, MetadataChange::CreateIfAbsent(3));
     check(&history, &[None, Some(1), Some(2), Some(3)]);
     history.acknowledge(4);
     check(&history, &[None, Some(3)]);

@@ -13,7 +13,7 @@ impl Votes {
     }
 
     /// A member has voted; whether that is news.
-    pub fn give(&mut self, voter: usize, term: i32, candidate: usize) -> Result<bool, String> {
+    pub fn record(&mut self, voter: usize, term: i32, candidate: usize) -> Result<bool, String> {
         match self.0.insert((voter, term), candidate) {
             Some(first) if first != candidate => {
                 Err(format!("n{voter} votes for n{first} and for n{candidate} in term {term}"))
@@ -24,10 +24,10 @@ impl Votes {
 }
 
 #[test]
-fn a_second_vote_is_noticed() {
+fn a_second_vote_is_detected() {
     let mut votes = Votes::default();
-    assert_eq!(votes.give(0, 1, 1), Ok(true));
-    assert_eq!(votes.give(0, 1, 1), Ok(false));
-    assert_eq!(votes.give(0, 2, 2), Ok(true));
-    assert!(votes.give(0, 1, 2).is_err());
+    assert_eq!(votes.record(0, 1, 1), Ok(true));
+    assert_eq!(votes.record(0, 1, 1), Ok(false));
+    assert_eq!(votes.record(0, 2, 2), Ok(true));
+    assert!(votes.record(0, 1, 2).is_err());
 }

@@ -10,35 +10,35 @@ use std::collections::BTreeMap;
 use mqcontainer::store::Store;
 
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{Chance, Crash};
-use clients::{Clients, LIFE_MILLIS, Mistake};
+use crate::disk::{SimRng, Crash};
+use clients::{Clients, EXPIRATION_MILLIS, LiteBug};
 
 /// The keys that let lite topics expire within a run.
-pub const KEYS: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 250";
+pub const CONFIG_LINES: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 250";
 /// How far a wall clock jumps.
-pub const JUMP_MILLIS: i64 = LIFE_MILLIS + 1_000;
+pub const JUMP_MILLIS: i64 = EXPIRATION_MILLIS + 1_000;
 
-const MISTAKE_SEEDS: u64 = 60;
+const BUG_SEEDS: u64 = 60;
 const FAULTY_STEPS: usize = 800;
-const CALM_STEPS_MAX: usize = 5_000;
+const HEALED_STEPS_MAX: usize = 5_000;
 
-pub type Run = fn(u64, Option<Mistake>) -> Result<Clients, String>;
+pub type RunSeed = fn(u64, Option<LiteBug>) -> Result<Clients, String>;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// Runs the seeds that are asked for, or the `usual` number of them.
-pub fn run_seeds(usual: u64, run: Run) {
-    let from = number("SIM_FROM").unwrap_or(0);
-    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(usual), |seed| seed..seed + 1);
+pub fn run_seeds(default_count: u64, run: RunSeed) {
+    let from = env_number("SIM_FROM").unwrap_or(0);
+    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
     let (mut consumed, mut expiries, mut late_acks, mut failed) = (0, 0, 0, Vec::new());
     for seed in seeds {
         match run(seed, None) {
-            Ok(met) => {
-                consumed += met.consumed();
-                expiries += met.expiries();
-                late_acks += met.late_acks;
+            Ok(clients) => {
+                consumed += clients.consumed();
+                expiries += clients.expiries();
+                late_acks += clients.late_acks;
             }
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
@@ -48,11 +48,11 @@ pub fn run_seeds(usual: u64, run: Run) {
 }
 
 /// Some seed must break the rule that a mistake is against.
-pub fn catch(mistake: Mistake, run: Run) {
-    let rule = if mistake == Mistake::ListTakesOver { "evicted" } else { "skipped" };
-    let is_caught = |seed: &u64| run(*seed, Some(mistake)).is_err_and(|violation| violation.contains(rule));
-    let seed = (0..MISTAKE_SEEDS).find(is_caught);
-    println!("{mistake:?} is caught with seed {}", seed.unwrap_or_else(|| panic!("{mistake:?} is not caught")));
+pub fn assert_bug_is_caught(bug: LiteBug, run: RunSeed) {
+    let expected_violation = if bug == LiteBug::ListTakesOver { "evicted" } else { "skipped" };
+    let is_caught = |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation));
+    let seed = (0..BUG_SEEDS).find(is_caught);
+    println!("{bug:?} is caught with seed {}", seed.unwrap_or_else(|| panic!("{bug:?} is not caught")));
 }
 
 /// [`Mistake::ReplicaExpires`], at a replica that does not lead.
@@ -62,31 +62,31 @@ pub fn expire_at_replica(store: &mut Store) {
     }
 }
 
-fn run(seed: u64, mistake: Option<Mistake>) -> Result<Clients, String> {
+fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let (flush, crash) = [("ASYNC_FLUSH", Crash::Process), ("SYNC_FLUSH", Crash::Power)][seed as usize % 2];
-    let lines = format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 1000\n{KEYS}");
-    let (mut broker, mut chance, mut life) = (Broker::new(seed, &lines), Chance::new(seed), 0);
-    let (mut clients, mut asked) = (Clients::new(seed, mistake), BTreeMap::new());
-    clients.deletes = chance.percent(30);
-    clients.evictions_hold = matches!(crash, Crash::Process) && !clients.deletes;
-    for step in 0..FAULTY_STEPS + CALM_STEPS_MAX {
-        let is_calm = step >= FAULTY_STEPS;
-        let (command, purpose) = clients.next(broker.now.wall, is_calm);
-        asked.insert(broker.hear(command), purpose);
-        match chance.below(200) {
-            0..3 if !is_calm => {
-                broker.crash(crash, 1 + chance.below(300) as i64);
-                life += 1;
+    let config_lines = format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 1000\n{CONFIG_LINES}");
+    let (mut broker, mut rng, mut incarnation) = (Broker::new(seed, &config_lines), SimRng::new(seed), 0);
+    let (mut clients, mut pending) = (Clients::new(seed, bug), BTreeMap::new());
+    clients.deletes = rng.percent(30);
+    clients.evictions_are_durable = matches!(crash, Crash::Process) && !clients.deletes;
+    for step in 0..FAULTY_STEPS + HEALED_STEPS_MAX {
+        let is_healed = step >= FAULTY_STEPS;
+        let (command, purpose) = clients.next_request(broker.now.wall, is_healed);
+        pending.insert(broker.push_command(command), purpose);
+        match rng.below(200) {
+            0..3 if !is_healed => {
+                broker.crash(crash, 1 + rng.below(300) as i64);
+                incarnation += 1;
             }
-            3 | 4 if !is_calm => broker.now.wall = broker.now.wall.plus(JUMP_MILLIS),
+            3 | 4 if !is_healed => broker.now.wall = broker.now.wall.plus(JUMP_MILLIS),
             0..60 => {}
             60..120 => broker.turn(),
-            _ => broker.pass(chance.below(60) as i64),
+            _ => broker.advance(rng.below(60) as i64),
         }
-        for (id, answer) in broker.replies.drain(..) {
-            clients.answered((0, life), asked.remove(&id).unwrap(), &answer)?;
+        for (id, response) in broker.replies.drain(..) {
+            clients.on_response((0, incarnation), pending.remove(&id).unwrap(), &response)?;
         }
-        if is_calm {
+        if is_healed {
             clients.read_journal(&broker.view());
             if clients.is_done() {
                 break;
@@ -102,8 +102,8 @@ fn lite_seeds_of_one_master() {
 }
 
 #[test]
-fn lite_mistakes_of_one_master_are_caught() {
-    for mistake in [Mistake::AckByOffset, Mistake::ListTakesOver] {
-        catch(mistake, run);
+fn injected_lite_bugs_of_one_master_are_caught() {
+    for bug in [LiteBug::AckByOffset, LiteBug::ListTakesOver] {
+        assert_bug_is_caught(bug, run);
     }
 }

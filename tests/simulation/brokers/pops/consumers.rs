@@ -14,20 +14,20 @@ use mqcontainer::protocol::pop::{Handle, Receipts};
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::topic_name::REVIVE_GROUP;
 
-use crate::disk::Chance;
+use crate::disk::SimRng;
 
 pub const TOPICS: [&str; 2] = ["popped", "ordered"];
 
 /// A steady clock may be fast, so only this share of an invisible time is certain.
-const CERTAIN_PERCENT: i64 = 90;
+const GUARANTEED_INVISIBLE_PERCENT: i64 = 90;
 
 /// Planted between the clients and the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum PopBug {
     /// The offset of the revive topic passes checkpoints that are alive.
     OffsetAhead,
     /// An ack is answered before its record is safe.
-    AnswerAtOnce,
+    RespondBeforeDurable,
     /// An extension is answered and changes nothing.
     ExtendNothing,
     /// An ordered pop does not wait for what is in flight.
@@ -43,14 +43,14 @@ pub struct Delivery {
 
 /// What a request was for.
 #[derive(Clone, Debug)]
-pub enum Purpose {
+pub enum RequestPurpose {
     Send(usize),
     Pop(&'static str),
     /// The first pop of a new group.
     FirstPop,
     Ack(Delivery),
-    Hide(Delivery, Millis),
-    Nothing,
+    ChangeInvisibleTime(Delivery, Millis),
+    Other,
 }
 
 #[derive(Default)]
@@ -62,25 +62,25 @@ struct Message {
     /// Of its newest delivery; two may have one time.
     pop_time: Millis,
     handle: String,
-    hidden_until: Millis,
+    invisible_until: Millis,
     /// An ack of its newest delivery was sent.
     is_ack_sent: bool,
 }
 
 pub struct Consumers {
-    chance: Chance,
-    mistake: Option<Mistake>,
+    rng: SimRng,
+    bug: Option<PopBug>,
     /// Whether what was answered survives the faults of this world. Nothing may be lost either way.
-    pub answers_hold: bool,
+    pub responses_are_durable: bool,
     messages: Vec<Message>,
-    in_hand: Vec<Delivery>,
+    unacked: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
     consumed: BTreeMap<i32, BTreeSet<i64>>,
     /// The messages that were delivered of each queue of the ordered topic, by offset.
-    in_order: BTreeMap<i32, BTreeMap<i64, usize>>,
+    ordered_deliveries: BTreeMap<i32, BTreeMap<i64, usize>>,
     /// Groups that have popped once.
     new_groups: usize,
-    pub came_again: usize,
+    pub redeliveries: usize,
 }
 
 pub fn command(code: i32, fields: &[(&str, &dyn std::fmt::Display)]) -> Command {
@@ -90,18 +90,18 @@ pub fn command(code: i32, fields: &[(&str, &dyn std::fmt::Display)]) -> Command 
 }
 
 impl Consumers {
-    pub fn new(seed: u64, mistake: Option<Mistake>) -> Consumers {
-        let (chance, consumed) = (Chance::new(seed ^ 0x909), BTreeMap::new());
+    pub fn new(seed: u64, bug: Option<PopBug>) -> Consumers {
+        let (rng, consumed) = (SimRng::new(seed ^ 0x909), BTreeMap::new());
         Consumers {
-            chance,
-            mistake,
-            answers_hold: true,
+            rng,
+            bug,
+            responses_are_durable: true,
             messages: Vec::new(),
-            in_hand: Vec::new(),
+            unacked: Vec::new(),
             consumed,
-            in_order: BTreeMap::new(),
+            ordered_deliveries: BTreeMap::new(),
             new_groups: 0,
-            came_again: 0,
+            redeliveries: 0,
         }
     }
 
@@ -110,75 +110,75 @@ impl Consumers {
     }
 
     pub fn check_done(&self) -> Result<(), String> {
-        let left = self.messages.iter().position(|message| message.is_stored && !message.is_consumed);
-        left.map_or(Ok(()), |number| Err(format!("message {number} was never acknowledged and does not come")))
+        let unconsumed = self.messages.iter().position(|message| message.is_stored && !message.is_consumed);
+        unconsumed.map_or(Ok(()), |number| Err(format!("message {number} was never acknowledged and does not come")))
     }
 
-    pub fn send(&mut self) -> (Command, Purpose) {
-        let (number, topic, queue) = (self.messages.len(), self.any_topic(), self.chance.below(2));
+    pub fn send(&mut self) -> (Command, RequestPurpose) {
+        let (number, topic, queue) = (self.messages.len(), self.random_topic(), self.rng.below(2));
         self.messages.push(Message::default());
         let mut send = command(
             request::SEND_MESSAGE_V2,
             &[("a", &"p"), ("b", &topic), ("c", &"TBW102"), ("d", &2), ("e", &queue)],
         );
         ["f", "g", "h"].iter().for_each(|name| send.ext.set(name, 0));
-        (Command { body: number.to_string().into_bytes().into(), ..send }, Purpose::Send(number))
+        (Command { body: number.to_string().into_bytes().into(), ..send }, RequestPurpose::Send(number))
     }
 
     /// What a consumer does next. At the end, when they are `diligent`, they acknowledge all that they get.
-    pub fn consume(&mut self, now: Millis, diligent: bool) -> (Command, Purpose) {
-        if self.mistake == Some(Mistake::OffsetAhead) && self.chance.percent(5) {
+    pub fn consume(&mut self, now: Millis, is_draining: bool) -> (Command, RequestPurpose) {
+        if self.bug == Some(PopBug::OffsetAhead) && self.rng.percent(5) {
             let topic = "rmq_sys_REVIVE_LOG_DefaultCluster";
             let mut update = command(
                 request::UPDATE_CONSUMER_OFFSET,
                 &[("consumerGroup", &REVIVE_GROUP), ("topic", &topic), ("queueId", &0)],
             );
             update.ext.set("commitOffset", i32::MAX);
-            return (update, Purpose::Nothing);
+            return (update, RequestPurpose::Other);
         }
-        if !diligent && self.chance.percent(2) {
+        if !is_draining && self.rng.percent(2) {
             return self.first_pop();
         }
-        if self.in_hand.is_empty() || !diligent && self.chance.percent(25) {
+        if self.unacked.is_empty() || !is_draining && self.rng.percent(25) {
             return self.pop();
         }
-        let delivery = self.in_hand.swap_remove(self.chance.below(self.in_hand.len() as u64) as usize);
-        match if diligent { 0 } else { self.chance.below(10) } {
+        let delivery = self.unacked.swap_remove(self.rng.below(self.unacked.len() as u64) as usize);
+        match if is_draining { 0 } else { self.rng.below(10) } {
             0..7 => self.ack(delivery, now),
-            7 | 8 => self.hide(delivery, now),
+            7 | 8 => self.change_invisible_time(delivery, now),
             _forgotten => self.pop(),
         }
     }
 
-    fn any_topic(&mut self) -> &'static str {
-        TOPICS[usize::from(self.chance.percent(35))]
+    fn random_topic(&mut self) -> &'static str {
+        TOPICS[usize::from(self.rng.percent(35))]
     }
 
-    fn pop(&mut self) -> (Command, Purpose) {
-        let topic = self.any_topic();
+    fn pop(&mut self) -> (Command, RequestPurpose) {
+        let topic = self.random_topic();
         let mut pop =
             command(request::POP_MESSAGE, &[("consumerGroup", &"poppers"), ("topic", &topic), ("queueId", &-1)]);
-        pop.ext.set("order", topic == TOPICS[1] && self.mistake != Some(Mistake::NeverBlock));
-        pop.ext.set("maxMsgNums", 1 + self.chance.below(6));
-        pop.ext.set("invisibleTime", 200 + self.chance.below(1_500));
-        pop.ext.set("pollTime", self.chance.below(200));
-        (pop, Purpose::Pop(topic))
+        pop.ext.set("order", topic == TOPICS[1] && self.bug != Some(PopBug::NeverBlock));
+        pop.ext.set("maxMsgNums", 1 + self.rng.below(6));
+        pop.ext.set("invisibleTime", 200 + self.rng.below(1_500));
+        pop.ext.set("pollTime", self.rng.below(200));
+        (pop, RequestPurpose::Pop(topic))
     }
 
     /// A new group pops as gRPC clients do. All messages are recent, so it must begin with the first one.
-    pub fn first_pop(&mut self) -> (Command, Purpose) {
+    pub fn first_pop(&mut self) -> (Command, RequestPurpose) {
         self.new_groups += 1;
-        let (group, topic) = (format!("new{}", self.new_groups), self.any_topic());
+        let (group, topic) = (format!("new{}", self.new_groups), self.random_topic());
         let mut pop = command(request::POP_MESSAGE, &[("consumerGroup", &group), ("topic", &topic), ("queueId", &-1)]);
         pop.ext.set("initMode", init_mode::MAX);
         // An ordered pop needs no retry topic.
         pop.ext.set("order", true);
         pop.ext.set("maxMsgNums", 1);
         pop.ext.set("invisibleTime", 1_000);
-        (pop, Purpose::FirstPop)
+        (pop, RequestPurpose::FirstPop)
     }
 
-    fn ack(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
+    fn ack(&mut self, delivery: Delivery, now: Millis) -> (Command, RequestPurpose) {
         let message = &mut self.messages[delivery.number];
         message.is_consumed = true;
         message.is_ack_sent |= message.handle == delivery.handle;
@@ -186,76 +186,76 @@ impl Consumers {
             let handle = Handle::parse(&delivery.handle).unwrap();
             self.consumed.entry(handle.queue.0).or_default().insert(handle.offset.0);
         }
-        if self.mistake == Some(Mistake::AnswerAtOnce) {
-            self.acked(&delivery, now);
+        if self.bug == Some(PopBug::RespondBeforeDurable) {
+            self.on_acked(&delivery, now);
         }
-        (about(request::ACK_MESSAGE, &delivery), Purpose::Ack(delivery))
+        (handle_command(request::ACK_MESSAGE, &delivery), RequestPurpose::Ack(delivery))
     }
 
-    fn hide(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
-        let millis = self.chance.below(4) as i64 * 500;
-        let (until, message) = (now.plus(millis * CERTAIN_PERCENT / 100), &mut self.messages[delivery.number]);
+    fn change_invisible_time(&mut self, delivery: Delivery, now: Millis) -> (Command, RequestPurpose) {
+        let millis = self.rng.below(4) as i64 * 500;
+        let (until, message) = (now.plus(millis * GUARANTEED_INVISIBLE_PERCENT / 100), &mut self.messages[delivery.number]);
         if message.handle == delivery.handle {
-            message.hidden_until = message.hidden_until.min(until);
+            message.invisible_until = message.invisible_until.min(until);
         }
-        let is_void = self.mistake == Some(Mistake::ExtendNothing);
+        let is_no_op = self.bug == Some(PopBug::ExtendNothing);
         let mut change =
-            about(if is_void { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME }, &delivery);
+            handle_command(if is_no_op { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME }, &delivery);
         change.ext.set("invisibleTime", millis);
-        (change, Purpose::Hide(delivery, until))
+        (change, RequestPurpose::ChangeInvisibleTime(delivery, until))
     }
 
     /// The message of a delivery that is certainly not over.
-    fn current(&mut self, delivery: &Delivery, now: Millis) -> Option<&mut Message> {
+    fn current_message(&mut self, delivery: &Delivery, now: Millis) -> Option<&mut Message> {
         Some(&mut self.messages[delivery.number])
-            .filter(|known| known.handle == delivery.handle && now < known.hidden_until)
+            .filter(|known| known.handle == delivery.handle && now < known.invisible_until)
     }
 
-    fn acked(&mut self, delivery: &Delivery, now: Millis) {
-        if let Some(message) = self.current(delivery, now) {
+    fn on_acked(&mut self, delivery: &Delivery, now: Millis) {
+        if let Some(message) = self.current_message(delivery, now) {
             message.is_finished = true;
         }
     }
 
-    pub fn answered(&mut self, purpose: Purpose, answer: &Command, now: Millis) -> Result<(), String> {
+    pub fn on_response(&mut self, purpose: RequestPurpose, response: &Command, now: Millis) -> Result<(), String> {
         match purpose {
-            Purpose::Pop(topic) if answer.code == response::SUCCESS => return self.popped(topic, answer, now),
-            Purpose::Hide(delivery, _) if answer.code == response::NO_MESSAGE && self.answers_hold => {
-                if self.current(&delivery, now).is_some() {
+            RequestPurpose::Pop(topic) if response.code == response::SUCCESS => return self.on_pop_response(topic, response, now),
+            RequestPurpose::ChangeInvisibleTime(delivery, _) if response.code == response::NO_MESSAGE && self.responses_are_durable => {
+                if self.current_message(&delivery, now).is_some() {
                     return Err(format!("the handle of message {} is refused: {}", delivery.number, delivery.handle));
                 }
             }
-            _ if answer.code != response::SUCCESS => {}
-            Purpose::Send(number) => self.messages[number].is_stored = true,
-            Purpose::Ack(delivery) => self.acked(&delivery, now),
-            Purpose::Hide(delivery, until) => {
-                if let Some(message) = self.current(&delivery, now) {
-                    message.hidden_until = until;
+            _ if response.code != response::SUCCESS => {}
+            RequestPurpose::Send(number) => self.messages[number].is_stored = true,
+            RequestPurpose::Ack(delivery) => self.on_acked(&delivery, now),
+            RequestPurpose::ChangeInvisibleTime(delivery, until) => {
+                if let Some(message) = self.current_message(&delivery, now) {
+                    message.invisible_until = until;
                 }
-                self.in_hand.extend(self.chance.percent(70).then_some(delivery));
+                self.unacked.extend(self.rng.percent(70).then_some(delivery));
             }
-            Purpose::FirstPop => {
-                let first = records(&answer.body.to_bytes(), BodyCrc::Check).next().unwrap().unwrap().queue_offset;
+            RequestPurpose::FirstPop => {
+                let first = records(&response.body.to_bytes(), BodyCrc::Check).next().unwrap().unwrap().queue_offset;
                 if first.0 > 0 {
                     return Err(format!("a new group skips to offset {first}"));
                 }
             }
-            Purpose::Pop(_) | Purpose::Nothing => {}
+            RequestPurpose::Pop(_) | RequestPurpose::Other => {}
         }
         Ok(())
     }
 
-    fn popped(&mut self, topic: &'static str, answer: &Command, now: Millis) -> Result<(), String> {
-        let receipts = Receipts::read(&PopResponse::decode(&answer.ext).unwrap(), "b").unwrap();
-        for record in records(&answer.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
-            let own = record.property("POP_CK").map(|text| Handle::parse(text).unwrap());
-            let handle = own.or(receipts.handle(topic, record.queue_id, record.queue_offset)).unwrap();
+    fn on_pop_response(&mut self, topic: &'static str, response: &Command, now: Millis) -> Result<(), String> {
+        let receipts = Receipts::read(&PopResponse::decode(&response.ext).unwrap(), "b").unwrap();
+        for record in records(&response.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
+            let stored_handle = record.property("POP_CK").map(|text| Handle::parse(text).unwrap());
+            let handle = stored_handle.or(receipts.handle(topic, record.queue_id, record.queue_offset)).unwrap();
             let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
-            let (consumed, beside) =
+            let (consumed, batch_offsets) =
                 (self.consumed.entry(handle.queue.0).or_default(), receipts.offsets(handle.source, handle.queue));
-            let is_open = |before| !consumed.contains(&before) && beside.iter().all(|offset| offset.0 != before);
-            let follows_gap = beside[0] < handle.offset && !beside.contains(&(handle.offset + -1));
-            if topic == TOPICS[1] && ((0..handle.offset.0).any(is_open) || follows_gap && self.answers_hold) {
+            let is_unconsumed = |before| !consumed.contains(&before) && batch_offsets.iter().all(|offset| offset.0 != before);
+            let follows_gap = batch_offsets[0] < handle.offset && !batch_offsets.contains(&(handle.offset + -1));
+            if topic == TOPICS[1] && ((0..handle.offset.0).any(is_unconsumed) || follows_gap && self.responses_are_durable) {
                 return Err(format!("message {number} overtakes another: {handle}"));
             }
             // The answer of a leader that was held up.
@@ -263,48 +263,48 @@ impl Consumers {
                 continue;
             }
             if topic == TOPICS[1] {
-                self.popped_in_order(&handle, number, beside[0] == handle.offset);
+                self.on_ordered_delivery(&handle, number, batch_offsets[0] == handle.offset);
             }
             let message = &mut self.messages[number];
-            if self.answers_hold && (message.is_finished || handle.pop_time < message.hidden_until) {
+            if self.responses_are_durable && (message.is_finished || handle.pop_time < message.invisible_until) {
                 let when = if message.is_finished { "after its ack" } else { "while it is hidden" };
                 return Err(format!(
                     "message {number} of {topic} comes {when}: {handle}, before at {}",
                     message.pop_time
                 ));
             }
-            self.came_again += usize::from(message.pop_time.0 > 0);
+            self.redeliveries += usize::from(message.pop_time.0 > 0);
             (message.pop_time, message.handle, message.is_ack_sent) = (handle.pop_time, handle.to_string(), false);
             // A master that has waited for its slaves in vain answers when the time is over, and has promised nothing.
-            let until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
-            message.hidden_until = if now < until { until } else { handle.pop_time };
-            self.in_hand.push(Delivery { number, topic, handle: handle.to_string() });
+            let until = handle.pop_time.plus(handle.invisible_time * GUARANTEED_INVISIBLE_PERCENT / 100);
+            message.invisible_until = if now < until { until } else { handle.pop_time };
+            self.unacked.push(Delivery { number, topic, handle: handle.to_string() });
         }
         Ok(())
     }
 
     /// An ordered message was delivered, which voids the acks of the messages behind it.
-    fn popped_in_order(&mut self, handle: &Handle<'_>, number: usize, begins_batch: bool) {
-        let queue = self.in_order.entry(handle.queue.0).or_default();
+    fn on_ordered_delivery(&mut self, handle: &Handle<'_>, number: usize, begins_batch: bool) {
+        let queue = self.ordered_deliveries.entry(handle.queue.0).or_default();
         queue.insert(handle.offset.0, number);
         // The answer of an earlier delivery may have been lost.
         let is_done = |offset| queue.get(&offset).is_some_and(|earlier| self.messages[*earlier].is_finished);
-        let has_open_head = !(0..handle.offset.0).all(is_done);
-        let first_void = if has_open_head { handle.offset.0 } else { handle.offset.0 + 1 };
+        let has_unacked_predecessor = !(0..handle.offset.0).all(is_done);
+        let first_invalidated = if has_unacked_predecessor { handle.offset.0 } else { handle.offset.0 + 1 };
         // A batch begins at the first message that the broker does not count as acknowledged.
         for (_, earlier) in queue.range(..handle.offset.0).filter(|_| begins_batch) {
             self.messages[*earlier].is_finished = true;
         }
-        for (_, later) in queue.range(first_void..) {
+        for (_, later) in queue.range(first_invalidated..) {
             let message = &mut self.messages[*later];
             if message.is_ack_sent && message.pop_time < handle.pop_time {
-                (message.is_finished, message.hidden_until) = (false, message.pop_time);
+                (message.is_finished, message.invisible_until) = (false, message.pop_time);
             }
         }
     }
 }
 
-fn about(code: i32, Delivery { topic, handle, .. }: &Delivery) -> Command {
+fn handle_command(code: i32, Delivery { topic, handle, .. }: &Delivery) -> Command {
     let Handle { source, queue, offset, .. } = Handle::parse(handle).unwrap();
     let topic = source.topic(topic, "poppers");
     command(

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::delayed_units;
+use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::config::{self, Config, Outside};
+use mqcontainer::config::{self, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -17,13 +17,13 @@ use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
 use mqcontainer::protocol::properties;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::remoting::ConnectionId;
-use mqcontainer::store::{Patience, Progress, RunLimit, View};
+use mqcontainer::store::{ReadMode, Progress, ScanLimit, View};
 
-use crate::brokers::surroundings::{FileWrite, Kind, Wishes};
+use crate::brokers::surroundings::{FileWrite, FileKind, TurnEffects};
 use crate::disk::{Crash, SimDisk};
 
 /// A whole second.
-pub const BEGIN: i64 = 1_700_000_000_000;
+pub const START_MILLIS: i64 = 1_700_000_000_000;
 pub const TOPIC: &str = "T";
 const TURNS_MAX: usize = 10_000;
 
@@ -31,8 +31,8 @@ pub struct Broker {
     pub disk: SimDisk,
     pub now: Now,
     pub machine: Machine,
-    /// What has come to the topic: each body, and when it was stored, since [`BEGIN`].
-    pub came: Vec<(String, i64)>,
+    /// What has come to the topic: each body, and when it was stored, since [`START_MILLIS`].
+    pub delivered: Vec<(String, i64)>,
     config: Arc<config::Broker>,
     inputs: Inputs,
     /// Answers that nobody has taken.
@@ -42,11 +42,11 @@ pub struct Broker {
     requests: u64,
 }
 
-fn config(lines: &str) -> Arc<config::Broker> {
-    let index = if lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
+fn config(config_lines: &str) -> Arc<config::Broker> {
+    let index = if config_lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
     let text =
-        format!("[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{lines}\n");
-    let outside = Outside {
+        format!("[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{config_lines}\n");
+    let outside = HostEnv {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
         local_address: Ipv4Addr::LOCALHOST.into(),
@@ -66,14 +66,14 @@ fn open(config: &Arc<config::Broker>, disk: &SimDisk, now: Now) -> Machine {
 }
 
 impl Broker {
-    pub fn new(seed: u64, lines: &str) -> Broker {
-        let (config, disk, now) = (config(lines), SimDisk::new(seed), Now { wall: Millis(BEGIN), steady: Moment(0) });
+    pub fn new(seed: u64, config_lines: &str) -> Broker {
+        let (config, disk, now) = (config(config_lines), SimDisk::new(seed), Now { wall: Millis(START_MILLIS), steady: Moment(0) });
         let machine = open(&config, &disk, now);
         Broker {
             disk,
             now,
             machine,
-            came: Vec::new(),
+            delivered: Vec::new(),
             config,
             inputs: Inputs::default(),
             replies: Vec::new(),
@@ -91,41 +91,41 @@ impl Broker {
         self.disk.crash(crash);
         self.now = self.now.plus(millis);
         (self.machine, self.inputs) = (open(&self.config, &self.disk, self.now), Inputs::default());
-        self.came.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
+        self.delivered.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
     }
 
     /// One turn, of whose wishes nothing is done.
-    pub fn turn_before_crash(&mut self) -> Wishes {
-        let mut wishes = Wishes::new(self.view());
+    pub fn turn_without_effects(&mut self) -> TurnEffects {
+        let mut effects = TurnEffects::new(self.view());
         self.disk.set_now(self.now.wall.0);
-        self.machine.turn(self.now, 1, &mut self.inputs, &mut wishes);
+        self.machine.turn(self.now, 1, &mut self.inputs, &mut effects);
         assert_eq!(self.machine.take_failure(), None);
-        self.consume();
-        wishes
+        self.collect_delivered();
+        effects
     }
 
     /// One turn, and all that it asks for.
     pub fn turn(&mut self) {
-        let mut wishes = self.turn_before_crash();
-        self.replies.append(&mut wishes.replies);
-        self.pushes.append(&mut wishes.pushes);
-        for job in wishes.jobs {
+        let mut effects = self.turn_without_effects();
+        self.replies.append(&mut effects.replies);
+        self.pushes.append(&mut effects.pushes);
+        for job in effects.jobs {
             self.inputs.push(Input::Job(job.run(&self.disk)));
         }
-        for scan in wishes.scans {
+        for scan in effects.scans {
             self.inputs.push(Input::Event(scan.run(&self.view())));
         }
-        for (level, from) in wishes.reads {
-            let units = delayed_units(&self.view(), level, from, Patience::MayBlock).map_err(|error| error.to_string());
-            self.inputs.push(Input::Event(Event::DelayedRead { level, from, units }));
+        for (level, from) in effects.delayed_reads {
+            let units = read_delayed_entries(&self.view(), level, from, ReadMode::Blocking).map_err(|error| error.to_string());
+            self.inputs.push(Input::Event(Event::DelayedRead { level, from, entries: units }));
         }
-        for FileWrite { kind, content, before } in wishes.files {
-            if let Kind::Epochs = kind {
+        for FileWrite { kind, content, before } in effects.files {
+            if let FileKind::Epochs = kind {
                 let result = self.disk.replace(&self.config.epoch_file(), &content, None);
                 self.inputs
                     .push(Input::Event(Event::EpochsSaved { result: result.map_err(|error| error.to_string()) }));
             }
-            let Kind::Table(file) = kind else { continue };
+            let FileKind::Table(file) = kind else { continue };
             if let Some(before) = before {
                 before(&self.disk).unwrap();
             }
@@ -135,16 +135,16 @@ impl Broker {
         }
     }
 
-    fn consume(&mut self) {
-        let (from, all) = (QueueOffset(self.came.len() as i64), RunLimit { messages: usize::MAX, bytes: usize::MAX });
-        for entry in self.view().read_run(TOPIC, QueueId(0), from, all, Patience::MayBlock).unwrap().entries {
+    fn collect_delivered(&mut self) {
+        let (from, all) = (QueueOffset(self.delivered.len() as i64), ScanLimit { messages: usize::MAX, bytes: usize::MAX });
+        for entry in self.view().scan_queue(TOPIC, QueueId(0), from, all, ReadMode::Blocking).unwrap().entries {
             let record = RecordView::parse(entry.record.as_ref().unwrap(), BodyCrc::Check).unwrap();
-            self.came.push((String::from_utf8_lossy(record.body).into_owned(), record.store_timestamp.0 - BEGIN));
+            self.delivered.push((String::from_utf8_lossy(record.body).into_owned(), record.store_timestamp.0 - START_MILLIS));
         }
     }
 
     /// Time passes; it has a turn only when it has asked for one.
-    pub fn pass(&mut self, millis: i64) {
+    pub fn advance(&mut self, millis: i64) {
         let end = self.now.steady.plus(millis);
         for _ in 0..TURNS_MAX {
             self.turn();
@@ -160,14 +160,14 @@ impl Broker {
     }
 
     /// A request for the next turn.
-    fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) {
+    fn push_request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) {
         let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
         fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-        self.hear(command);
+        self.push_command(command);
     }
 
     /// Any request for the next turn.
-    pub fn hear(&mut self, command: Command) -> RequestId {
+    pub fn push_command(&mut self, command: Command) -> RequestId {
         self.requests += 1;
         let client = Client { connection: ConnectionId(1), remote: (Ipv4Addr::LOCALHOST, 1).into() };
         self.inputs.push(Input::Event(Event::Request { id: RequestId(self.requests), client, command }));
@@ -175,48 +175,48 @@ impl Broker {
     }
 
     /// The response to the last request.
-    pub fn answer(&mut self) -> Command {
+    pub fn last_response(&mut self) -> Command {
         self.replies.clear();
-        self.pass(0);
+        self.advance(0);
         self.replies.pop().expect("an answer").1
     }
 
-    pub fn ask(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {
-        self.request(code, fields, "");
-        self.answer()
+    pub fn call(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {
+        self.push_request(code, fields, "");
+        self.last_response()
     }
 
     /// A message for the next turn; its body is its key too.
-    pub fn post(&mut self, topic: &str, body: &str, given: &[(&str, &str)]) {
-        let properties = properties::from_pairs(given.iter().copied().chain([("UNIQ_KEY", body)]));
-        let numbers = [("d", "1"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
-        let fields = [&[("a", "p"), ("b", topic), ("c", "TBW102"), ("i", &properties)], &numbers[..]].concat();
-        self.request(request::SEND_MESSAGE_V2, &fields, body);
+    pub fn push_message(&mut self, topic: &str, body: &str, extra_properties: &[(&str, &str)]) {
+        let properties = properties::from_pairs(extra_properties.iter().copied().chain([("UNIQ_KEY", body)]));
+        let numeric_fields = [("d", "1"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
+        let fields = [&[("a", "p"), ("b", topic), ("c", "TBW102"), ("i", &properties)], &numeric_fields[..]].concat();
+        self.push_request(request::SEND_MESSAGE_V2, &fields, body);
     }
 
-    pub fn send(&mut self, body: &str, given: &[(&str, &str)]) -> Command {
-        self.post(TOPIC, body, given);
-        self.answer()
+    pub fn send(&mut self, body: &str, extra_properties: &[(&str, &str)]) -> Command {
+        self.push_message(TOPIC, body, extra_properties);
+        self.last_response()
     }
 
-    /// Sends a timer for so long after [`BEGIN`]; its handle.
-    pub fn timer(&mut self, body: &str, at: i64) -> String {
-        let answer = self.send(body, &[("TIMER_DELIVER_MS", &(BEGIN + at).to_string())]);
-        answer.ext.get("recallHandle").unwrap_or_else(|| panic!("{answer:?}")).to_owned()
+    /// Sends a timer for so long after [`START_MILLIS`]; its handle.
+    pub fn send_timer(&mut self, body: &str, at: i64) -> String {
+        let response = self.send(body, &[("TIMER_DELIVER_MS", &(START_MILLIS + at).to_string())]);
+        response.ext.get("recallHandle").unwrap_or_else(|| panic!("{response:?}")).to_owned()
     }
 
     pub fn recall(&mut self, handle: &str) -> Command {
-        self.ask(request::RECALL_MESSAGE, &[("topic", TOPIC), ("recallHandle", handle)])
+        self.call(request::RECALL_MESSAGE, &[("topic", TOPIC), ("recallHandle", handle)])
     }
 
     /// Other messages fill the present file of the log.
-    pub fn fill_file(&mut self) {
-        (0..6).for_each(|_| self.post("other", &"x".repeat(3_000), &[]));
-        self.pass(0);
+    pub fn fill_commit_log_file(&mut self) {
+        (0..6).for_each(|_| self.push_message("other", &"x".repeat(3_000), &[]));
+        self.advance(0);
     }
 
     /// What has come, as `body@time`.
-    pub fn story(&self) -> String {
-        self.came.iter().map(|(body, at)| format!("{body}@{at}")).collect::<Vec<_>>().join(" ")
+    pub fn delivery_history(&self) -> String {
+        self.delivered.iter().map(|(body, at)| format!("{body}@{at}")).collect::<Vec<_>>().join(" ")
     }
 }

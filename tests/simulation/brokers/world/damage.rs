@@ -7,119 +7,119 @@ use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use super::*;
 
 /// Of a hundred starts behind which a bit is turned in runs that have this fault.
-const TURNED_PERCENT: u64 = 30;
+const BIT_FLIP_PERCENT: u64 = 30;
 
 /// What became of the logs.
-pub struct Damage {
-    chance: Chance,
+pub struct Corruption {
+    rng: SimRng,
     /// Whether bits turn in this run.
-    happens: bool,
+    is_enabled: bool,
     /// Records that are not what they were, in some log.
-    hit: Vec<Range<i64>>,
+    corrupt_at: Vec<Range<i64>>,
     /// What they are now.
-    damaged: Vec<Vec<u8>>,
+    corrupt_records: Vec<Vec<u8>>,
     /// The queue of a message whose topic, queue or number was hit: of these there is no checksum.
-    moved: Option<i32>,
+    affected_queue: Option<i32>,
 }
 
 /// Where a record has the number of its queue, and its own in it.
-const QUEUE: Range<usize> = 12..16;
-const NUMBER: Range<usize> = 20..28;
+const QUEUE_ID_BYTES: Range<usize> = 12..16;
+const QUEUE_OFFSET_BYTES: Range<usize> = 20..28;
 
-impl Damage {
-    pub fn new(mut chance: Chance) -> Damage {
-        let happens = chance.percent(30);
-        Damage { chance, happens, hit: Vec::new(), damaged: Vec::new(), moved: None }
+impl Corruption {
+    pub fn new(mut rng: SimRng) -> Corruption {
+        let is_enabled = rng.percent(30);
+        Corruption { rng, is_enabled, corrupt_at: Vec::new(), corrupt_records: Vec::new(), affected_queue: None }
     }
 
     /// Whether the record that begins there was damaged.
-    pub fn hit(&self, position: i64) -> bool {
-        self.hit.iter().any(|hit| hit.contains(&position))
+    pub fn corrupt_at(&self, position: i64) -> bool {
+        self.corrupt_at.iter().any(|range| range.contains(&position))
     }
 
     /// How far queues are, without one that may have another end where a bit has turned.
-    pub fn comparable(&self, mut ends: counted::Ends) -> counted::Ends {
-        if let Some(moved) = self.moved {
-            ends.values_mut().for_each(|queues| queues.retain(|queue, _| *queue != moved));
+    pub fn comparable_ends(&self, mut ends: counted::MaxOffsets) -> counted::MaxOffsets {
+        if let Some(affected_queue) = self.affected_queue {
+            ends.values_mut().for_each(|queues| queues.retain(|queue, _| *queue != affected_queue));
         }
         ends
     }
 
     /// A part of a log without the records that may differ.
-    pub fn without(&self, at: PhysicalOffset, log: Bytes) -> Bytes {
-        if self.hit.is_empty() {
+    pub fn mask_corruption(&self, at: PhysicalOffset, log: Bytes) -> Bytes {
+        if self.corrupt_at.is_empty() {
             return log;
         }
         let mut log = log.to_vec();
-        for hit in &self.hit {
-            let within = |position: i64| usize::try_from(position - at.0).unwrap_or(0).min(log.len());
-            let (start, end) = (within(hit.start), within(hit.end));
+        for range in &self.corrupt_at {
+            let local_index = |position: i64| usize::try_from(position - at.0).unwrap_or(0).min(log.len());
+            let (start, end) = (local_index(range.start), local_index(range.end));
             log[start..end].fill(0);
         }
         log.into()
     }
 }
 
-impl Damage {
+impl Corruption {
     /// Whether the disk has damaged the record at a position.
-    pub(super) fn has_hit(&self, position: i64) -> bool {
-        self.hit.iter().any(|hit| hit.contains(&position))
+    pub(super) fn is_corrupt_at(&self, position: i64) -> bool {
+        self.corrupt_at.iter().any(|range| range.contains(&position))
     }
 
     /// Whether a message with this body was damaged: its times may be other ones.
-    pub(super) fn has_hit_body(&self, body: &[u8]) -> bool {
-        self.damaged.iter().any(|record| record.windows(body.len()).any(|part| part == body))
+    pub(super) fn is_body_corrupt(&self, body: &[u8]) -> bool {
+        self.corrupt_records.iter().any(|record| record.windows(body.len()).any(|part| part == body))
     }
 }
 
 impl World {
     /// One record at most is hit in a run, so that whatever else is lost was lost by the program.
-    pub(super) fn damage_before_start(&mut self, member: usize, disk: &SimDisk) {
-        let planted = self.bug == Some(Bug::EndAtDamage);
-        let wanted = if self.bug.is_some() { planted } else { self.damage.happens };
-        if !wanted || !self.damage.hit.is_empty() || !self.damage.chance.percent(TURNED_PERCENT) {
+    pub(super) fn corrupt_before_start(&mut self, member: usize, disk: &SimDisk) {
+        let is_injected = self.bug == Some(Bug::TruncateAtCorruption);
+        let wanted = if self.bug.is_some() { is_injected } else { self.corruption.is_enabled };
+        if !wanted || !self.corruption.corrupt_at.is_empty() || !self.corruption.rng.percent(BIT_FLIP_PERCENT) {
             return;
         }
         let store = self.members[member].config.store.clone();
         let records = disk.records(&store.commit_log);
         // The newest ones may be torn; and a log of few records has no middle.
-        let Some(old) = records.len().checked_sub(10).filter(|old| *old > 0) else { return };
-        let (path, base, hit) = records[usize::try_from(self.damage.chance.below(old as u64)).unwrap()].clone();
-        let (within, position) = (self.damage.chance.below(hit.len() as u64) as usize, (base + hit.start) as i64);
-        let record = &disk.content(&path).unwrap_or_default()[hit.clone()];
-        if QUEUE.contains(&within) || NUMBER.contains(&within) || topic(record).contains(&within) {
-            self.damage.moved = Some(i32::from_be_bytes(record[QUEUE].try_into().unwrap()));
+        let Some(older_count) = records.len().checked_sub(10).filter(|older_count| *older_count > 0) else { return };
+        let (path, base, range) = records[usize::try_from(self.corruption.rng.below(older_count as u64)).unwrap()].clone();
+        let (offset_in_record, position) = (self.corruption.rng.below(range.len() as u64) as usize, (base + range.start) as i64);
+        let record = &disk.content(&path).unwrap_or_default()[range.clone()];
+        if QUEUE_ID_BYTES.contains(&offset_in_record) || QUEUE_OFFSET_BYTES.contains(&offset_in_record) || topic_range(record).contains(&offset_in_record) {
+            self.corruption.affected_queue = Some(i32::from_be_bytes(record[QUEUE_ID_BYTES].try_into().unwrap()));
         }
-        if QUEUE.contains(&within) || topic(record).contains(&within) {
-            self.load.numbers.forget(position);
+        if QUEUE_ID_BYTES.contains(&offset_in_record) || topic_range(record).contains(&offset_in_record) {
+            self.load.offsets.forget(position);
         }
-        disk.flip_bit(&path, hit.start + within, self.damage.chance.below(8) as u8);
+        disk.flip_bit(&path, range.start + offset_in_record, self.corruption.rng.below(8) as u8);
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
-        let gone = self.damage.chance.below(8);
+        let deleted_mask = self.corruption.rng.below(8);
         for file in disk.paths() {
-            if (0..).zip(&derived).any(|(bit, derived)| gone >> bit & 1 == 1 && file.starts_with(derived)) {
-                disk.lose(&file);
+            if (0..).zip(&derived).any(|(bit, derived)| deleted_mask >> bit & 1 == 1 && file.starts_with(derived)) {
+                disk.delete_durably(&file);
             }
         }
-        if planted {
+        if is_injected {
             let file = disk.open(&path, OpenMode::Existing).unwrap();
-            file.zero(hit.start as u64, store.commit_log_file_bytes - hit.start as u64).unwrap();
+            file.zero(range.start as u64, store.commit_log_file_bytes - range.start as u64).unwrap();
             disk.paths()
                 .iter()
                 .filter(|file| file.starts_with(&store.commit_log) && **file > path)
-                .for_each(|f| disk.lose(f));
+                .for_each(|f| disk.delete_durably(f));
         }
-        self.tell(|| {
-            format!("a bit of {member} turns in byte {within} of the record at {position}; {gone:03b} of what is derived is gone")
+        self.trace(|| {
+            format!("a bit of {member} turns in byte {offset_in_record} of the record at {position}; {deleted_mask:03b} of what is derived is gone")
         });
-        self.coverage.turned_bits += 1;
-        self.damage.damaged.push(disk.content(&path).unwrap_or_default()[hit.clone()].to_vec());
-        self.damage.hit.push(position..position + hit.len() as i64);
+        self.coverage.flipped_bits += 1;
+        self.corruption.corrupt_records.push(disk.content(&path).unwrap_or_default()[range.clone()].to_vec());
+        self.corruption.corrupt_at.push(position..position + range.len() as i64);
     }
 }
 
 /// Where a record has its topic. With a turned bit there, or in its queue, it is a whole message of another queue.
-fn topic(record: &[u8]) -> Range<usize> {
+fn topic_range(record: &[u8]) -> Range<usize> {
     let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
     let end = record.len() - view.properties.len() - 2;
     end - view.topic.len()..end

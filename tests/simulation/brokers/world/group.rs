@@ -1,7 +1,7 @@
 //! What a group needs to join: a NameServer that says who is there, questions between members, and a look at who begins to lead.
 
 use mqcontainer::broker::engine::action::AfterCall;
-use mqcontainer::broker::{Fetched, Members, Original};
+use mqcontainer::broker::{Fetched, Members, UpstreamStatus};
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::ids::BrokerId;
@@ -11,61 +11,61 @@ use super::*;
 use crate::brokers::surroundings::Call;
 
 /// So often the NameServer is asked who is there.
-const NAMED_EVERY: i64 = 1_000;
+const LISTING_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The NameServer's list, and the requests under way between members.
 pub(super) struct Group {
-    chance: Chance,
+    rng: SimRng,
     /// A member that is silent for so long is dropped.
     expiry: i64,
     /// Until when each member is listed.
     listed_until: Vec<i64>,
     /// Who waits for an answer: a life of a member, and what it asked for.
-    calls: BTreeMap<u64, (usize, u64, Asked)>,
+    calls: BTreeMap<u64, (usize, u64, RequestKind)>,
     next_call: u64,
 }
 
 /// What a member wants to know of another one.
-pub(super) enum Asked {
+pub(super) enum RequestKind {
     /// What its core has asked for.
     ByCore(AfterCall),
     /// How long the leader's log is.
-    Length,
+    LogEnd,
     /// How far the leader's delay levels are.
     DelayOffsets,
 }
 
 impl Group {
-    pub(super) fn new(members: usize, mut chance: Chance) -> Group {
-        let expiry = 2_000 + i64::try_from(chance.below(8_000)).unwrap();
-        Group { chance, expiry, listed_until: vec![0; members], calls: BTreeMap::new(), next_call: 0 }
+    pub(super) fn new(members: usize, mut rng: SimRng) -> Group {
+        let expiry = 2_000 + i64::try_from(rng.below(8_000)).unwrap();
+        Group { rng, expiry, listed_until: vec![0; members], calls: BTreeMap::new(), next_call: 0 }
     }
 }
 
 impl World {
     /// A broker has started: without joining a slave knows its leader.
-    pub(super) fn begin_part(&mut self, member: usize) {
-        if let Some(living) = self.members[member].life.as_mut().filter(|_| !self.joins && member != LEADER) {
-            living.follows = Some(LEADER);
+    pub(super) fn set_initial_upstream(&mut self, member: usize) {
+        if let Some(running) = self.members[member].running.as_mut().filter(|_| !self.uses_pre_online && member != LEADER) {
+            running.upstream = Some(LEADER);
         }
     }
 
     /// The NameServer may see the connection of a broker that dies end, or drop it when it has been silent for long.
-    pub(super) fn unlist(&mut self, member: usize) {
-        if self.group.chance.percent(50) {
+    pub(super) fn maybe_unregister(&mut self, member: usize) {
+        if self.group.rng.percent(50) {
             self.group.listed_until[member] = 0;
         }
     }
 
     /// Brokers that take part stay listed; those for which the list has changed hear of it, mostly.
-    pub(super) fn name_members(&mut self) -> Result<(), String> {
-        self.happens(NAMED_EVERY, Happening::Named);
+    pub(super) fn publish_members(&mut self) -> Result<(), String> {
+        self.schedule(LISTING_INTERVAL_MILLIS, SimEvent::PublishMembers);
         for (member, until) in self.members.iter().zip(&mut self.group.listed_until) {
             // What cuts a machine off from another one may cut it off from the NameServer.
-            let is_heard = !self.network.is_cut_off(member.node) || self.group.chance.percent(20);
-            if is_heard
-                && member.life.as_ref().is_some_and(|living| {
-                    !matches!(living.machine.core.leadership.presence(), Presence::Joining { .. })
+            let reaches_name_server = !self.network.has_outbound_partition(member.node) || self.group.rng.percent(20);
+            if reaches_name_server
+                && member.running.as_ref().is_some_and(|running| {
+                    !matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. })
                 })
             {
                 *until = self.now + self.group.expiry;
@@ -75,141 +75,141 @@ impl World {
         let listed = self.members.iter().zip(&self.group.listed_until).filter(|(_, until)| **until > self.now);
         let members = Members(listed.map(|(member, _)| (member.config.identity.id, address(member))).collect());
         for member in 0..self.members.len() {
-            let Member { config, life: Some(living), .. } = &mut self.members[member] else { continue };
-            if living.named.as_ref() == Some(&members) || self.group.chance.percent(10) {
+            let Member { config, running: Some(running), .. } = &mut self.members[member] else { continue };
+            if running.listed_members.as_ref() == Some(&members) || self.group.rng.percent(10) {
                 continue;
             }
-            living.members_named(members.clone(), config);
-            self.take_turn(member)?;
+            running.on_members_listed(members.clone(), config);
+            self.turn_unless_busy(member)?;
         }
         Ok(())
     }
 
     /// A member asks another one; no answer comes when a way is cut, or when a whole machine is gone.
-    pub(super) fn call(&mut self, from: usize, life: u64, call: Call) {
+    pub(super) fn call(&mut self, from: usize, incarnation: u64, call: Call) {
         let Call { to, command, timeout_millis, then } = call;
-        let question = command.code;
-        let to = to.or_else(|| self.members[from].life.as_ref()?.follows);
-        self.tell(|| format!("{from} asks {to:?}: {question}"));
+        let code = command.code;
+        let to = to.or_else(|| self.members[from].running.as_ref()?.upstream);
+        self.trace(|| format!("{from} asks {to:?}: {code}"));
         let timeout = i64::try_from(timeout_millis).unwrap();
-        let id = self.expect_answer((from, life), timeout, Asked::ByCore(then));
+        let id = self.register_call((from, incarnation), timeout, RequestKind::ByCore(then));
         let Some(to) = to else {
-            return self.happens(0, Happening::Called { call: id, answer: Err("it follows nobody".to_owned()) });
+            return self.schedule(0, SimEvent::CallResult { call: id, response: Err("it follows nobody".to_owned()) });
         };
-        if self.bug == Some(Bug::LeadUncompared) && question == request::GET_BROKER_EPOCH_CACHE {
-            return self.happens(1, Happening::Called { call: id, answer: Ok(Command::default()) });
+        if self.bug == Some(Bug::SkipPreOnlineComparison) && code == request::GET_BROKER_EPOCH_CACHE {
+            return self.schedule(1, SimEvent::CallResult { call: id, response: Ok(Command::default()) });
         }
-        self.deliver_question(id, (from, to), command);
+        self.deliver_request(id, (from, to), command);
     }
 
     /// The tasks beside the core ask something.
-    pub(super) fn ask(&mut self, (from, life): (usize, u64), (to, code): (usize, i32), asked: Asked) {
-        let id = self.expect_answer((from, life), 3_000, asked);
-        self.deliver_question(id, (from, to), Command { code, ..Command::default() });
+    pub(super) fn send_query(&mut self, (from, incarnation): (usize, u64), (to, code): (usize, i32), kind: RequestKind) {
+        let id = self.register_call((from, incarnation), 3_000, kind);
+        self.deliver_request(id, (from, to), Command { code, ..Command::default() });
     }
 
-    fn expect_answer(&mut self, (from, life): (usize, u64), timeout: i64, asked: Asked) -> u64 {
+    fn register_call(&mut self, (from, incarnation): (usize, u64), timeout: i64, kind: RequestKind) -> u64 {
         let id = self.group.next_call;
         self.group.next_call += 1;
-        self.group.calls.insert(id, (from, life, asked));
-        self.happens(timeout, Happening::Called { call: id, answer: Err("timeout".to_owned()) });
+        self.group.calls.insert(id, (from, incarnation, kind));
+        self.schedule(timeout, SimEvent::CallResult { call: id, response: Err("timeout".to_owned()) });
         id
     }
 
-    fn deliver_question(&mut self, call: u64, (from, to): (usize, usize), command: Command) {
-        if let Some(delay) = self.delay(from, to) {
-            self.happens(delay, Happening::Asked { call, to, command });
+    fn deliver_request(&mut self, call: u64, (from, to): (usize, usize), command: Command) {
+        if let Some(delay) = self.network_delay(from, to) {
+            self.schedule(delay, SimEvent::CallRequest { call, to, command });
         }
     }
 
     /// How long a request or an answer takes; `None` while the way is cut.
-    fn delay(&mut self, from: usize, to: usize) -> Option<i64> {
+    fn network_delay(&mut self, from: usize, to: usize) -> Option<i64> {
         let (from, to) = (self.members[from].node, self.members[to].node);
-        let longest = if self.group.chance.percent(5) { 2_000 } else { 5 };
-        let millis = 1 + self.group.chance.below(longest);
-        (!self.network.is_cut(from, to)).then(|| i64::try_from(millis).unwrap())
+        let max_delay = if self.group.rng.percent(5) { 2_000 } else { 5 };
+        let millis = 1 + self.group.rng.below(max_delay);
+        (!self.network.is_partitioned(from, to)).then(|| i64::try_from(millis).unwrap())
     }
 
-    pub(super) fn asked(&mut self, call: u64, to: usize, command: Command) -> Result<(), String> {
-        let Some(living) = &mut self.members[to].life else {
-            if self.group.chance.percent(70) {
-                self.happens(1, Happening::Called { call, answer: Err("refused".to_owned()) });
+    pub(super) fn on_call_request(&mut self, call: u64, to: usize, command: Command) -> Result<(), String> {
+        let Some(running) = &mut self.members[to].running else {
+            if self.group.rng.percent(70) {
+                self.schedule(1, SimEvent::CallResult { call, response: Err("refused".to_owned()) });
             }
             return Ok(());
         };
-        let id = living.request(command);
-        living.asked.insert(id, call);
-        self.take_turn(to)
+        let id = running.request(command);
+        running.pending_calls.insert(id, call);
+        self.turn_unless_busy(to)
     }
 
-    pub(super) fn answer_call(&mut self, from: usize, call: u64, answer: Command) {
+    pub(super) fn respond_to_call(&mut self, from: usize, call: u64, response: Command) {
         let Some(to) = self.group.calls.get(&call).map(|(to, ..)| *to) else { return };
-        if let Some(delay) = self.delay(from, to) {
-            self.happens(delay, Happening::Called { call, answer: Ok(answer) });
+        if let Some(delay) = self.network_delay(from, to) {
+            self.schedule(delay, SimEvent::CallResult { call, response: Ok(response) });
         }
     }
 
     /// An answer, or the end of its time; whichever is first.
-    pub(super) fn called(&mut self, call: u64, answer: Result<Command, String>) -> Result<(), String> {
-        let Some((member, life, asked)) = self.group.calls.remove(&call) else { return Ok(()) };
-        let event = match (asked, answer) {
-            (Asked::ByCore(then), answer) => Event::Called { then, answer },
-            (Asked::Length, answer) => Event::Original(answer.map_or(Original::Away, |answer| length(&answer))),
-            (Asked::DelayOffsets, Ok(answer)) if answer.code == response::SUCCESS && self.copies_log(member) => {
-                Event::Fetched(Fetched::DelayOffsets(answer.body.to_bytes().to_vec()))
+    pub(super) fn on_call_result(&mut self, call: u64, response: Result<Command, String>) -> Result<(), String> {
+        let Some((member, incarnation, kind)) = self.group.calls.remove(&call) else { return Ok(()) };
+        let event = match (kind, response) {
+            (RequestKind::ByCore(then), response) => Event::CallCompleted { then, response },
+            (RequestKind::LogEnd, response) => Event::MasterStatus(response.map_or(UpstreamStatus::Unreachable, |response| master_log_end(&response))),
+            (RequestKind::DelayOffsets, Ok(response)) if response.code == response::SUCCESS && self.is_replicating(member) => {
+                Event::MetadataFetched(Fetched::DelayOffsets(response.body.to_bytes().to_vec()))
             }
-            (Asked::DelayOffsets, _) => return Ok(()),
+            (RequestKind::DelayOffsets, _) => return Ok(()),
         };
-        self.hear(member, life, Input::Event(event))
+        self.deliver_input(member, incarnation, Input::Event(event))
     }
 
     /// Whether a member's log is a copy of its leader's: only then the task that follows tables asks for them.
-    pub(super) fn copies_log(&self, member: usize) -> bool {
-        self.members[member].life.as_ref().is_some_and(|living| living.machine.log_state().heard.is_some())
+    pub(super) fn is_replicating(&self, member: usize) -> bool {
+        self.members[member].running.as_ref().is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
     }
 
     /// A master that lets followers in for the first time begins an epoch; what it has not was allowed to be lost.
-    pub(super) fn look_who_leads(&mut self, member: usize) -> Result<(), String> {
-        let Some(living) = self.members[member].life.as_mut().filter(|_| member == LEADER) else { return Ok(()) };
-        if living.has_led || !living.machine.log_state().leads {
+    pub(super) fn check_new_leader(&mut self, member: usize) -> Result<(), String> {
+        let Some(running) = self.members[member].running.as_mut().filter(|_| member == LEADER) else { return Ok(()) };
+        if running.has_led || !running.machine.log_state().accepts_followers {
             return Ok(());
         }
-        living.has_led = true;
-        let (end, epoch) = (living.machine.store.written(), living.log.epochs.newest().map_or(0, |epoch| epoch.number));
-        let named = living.named_to_leader.take().unwrap_or_default();
-        self.tell(|| format!("{member} leads: {end} epoch {epoch}, {named:?} were named"));
-        if self.joins {
-            self.coverage.led += 1;
+        running.has_led = true;
+        let (end, epoch) = (running.machine.store.written(), running.log.epochs.newest().map_or(0, |epoch| epoch.number));
+        let listed_members = running.members_at_promotion.take().unwrap_or_default();
+        self.trace(|| format!("{member} leads: {end} epoch {epoch}, {listed_members:?} were named"));
+        if self.uses_pre_online {
+            self.coverage.promotions += 1;
             let others =
-                named.0.keys().filter(|id| **id != BrokerId::MASTER).filter_map(|id| usize::try_from(id.0).ok());
-            let held: Vec<_> = others.map(|other| (other, self.acknowledged_of(other, end.0))).collect();
+                listed_members.0.keys().filter(|id| **id != BrokerId::MASTER).filter_map(|id| usize::try_from(id.0).ok());
+            let held: Vec<_> = others.map(|other| (other, self.acknowledged_held_by(other, end.0))).collect();
             survived::check(end.0, &held)?;
         }
-        self.load.lost(end.0);
-        self.count_anew()?;
-        if self.joins {
+        self.load.truncate(end.0);
+        self.rebase_acknowledged()?;
+        if self.uses_pre_online {
             // Fetched or not, it is here now, and stays as long as the page cache does.
-            let last = self.load.acknowledged.iter().map(|message| message.physical + 1).max();
-            self.promised = self.promised.max(last.unwrap_or_default());
+            let last = self.load.acknowledged.iter().map(|message| message.physical_offset + 1).max();
+            self.required_end = self.required_end.max(last.unwrap_or_default());
         }
         self.epochs.push(epoch);
         epochs::check(&self.epochs)
     }
 
     /// Where the acknowledged messages from `from` on begin that a living member holds.
-    pub(super) fn acknowledged_of(&self, member: usize, from: i64) -> Vec<i64> {
-        let Some(living) = &self.members[member].life else { return Vec::new() };
-        let view = living.machine.store.view();
-        let holds = |message: &&crate::brokers::load::Acknowledged| {
-            let record = view.record_at(PhysicalOffset(message.physical), Patience::MayBlock).ok().flatten();
-            record.is_some_and(|record| copies::contains(&record, &message.body))
+    pub(super) fn acknowledged_held_by(&self, member: usize, from: i64) -> Vec<i64> {
+        let Some(running) = &self.members[member].running else { return Vec::new() };
+        let view = running.machine.store.view();
+        let holds = |message: &&crate::brokers::load::AcknowledgedMessage| {
+            let record = view.record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking).ok().flatten();
+            record.is_some_and(|record| copies::contains_body(&record, &message.body))
         };
-        self.load.behind(from).filter(holds).map(|message| message.physical).collect()
+        self.load.acknowledged_from(from).filter(holds).map(|message| message.physical_offset).collect()
     }
 }
 
 /// What a master says of its log; one that says nothing counts as away.
-fn length(answer: &Command) -> Original {
-    let status = json::from_java::<HaRuntimeInfo>(&answer.body.to_bytes()).ok().filter(|status| status.master);
-    status.map_or(Original::Away, |status| Original::Ends(PhysicalOffset(status.master_commit_log_max_offset)))
+fn master_log_end(response: &Command) -> UpstreamStatus {
+    let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).ok().filter(|status| status.master);
+    status.map_or(UpstreamStatus::Unreachable, |status| UpstreamStatus::EndsAt(PhysicalOffset(status.master_commit_log_max_offset)))
 }

@@ -3,28 +3,28 @@
 use mqcontainer::replication::epochs::Epochs;
 
 use super::*;
-use crate::brokers::member::{Agreeing, Copied, Next};
+use crate::brokers::member::{Handshake, ReplicatedRange, HandshakeStep};
 
 /// Frames a link carries at a time, as a socket's buffer would.
-const WINDOW: usize = 8;
+const FRAMES_PER_STEP: usize = 8;
 
 impl World {
     /// Steps a member's ends of its links; when it wants to be asked again.
-    pub(super) fn move_links(&mut self, member: usize) -> Result<i64, String> {
-        let mut wake = self.move_follower(member)?;
-        let Some(living) = &self.members[member].life else { return Ok(wake) };
-        for link in living.senders.iter().map(|(link, ..)| *link).collect::<Vec<_>>() {
-            wake = wake.min(self.move_sender(member, link)?);
+    pub(super) fn step_links(&mut self, member: usize) -> Result<i64, String> {
+        let mut wake = self.step_follower(member)?;
+        let Some(running) = &self.members[member].running else { return Ok(wake) };
+        for link in running.senders.iter().map(|(link, ..)| *link).collect::<Vec<_>>() {
+            wake = wake.min(self.step_sender(member, link)?);
         }
         Ok(wake)
     }
 
-    pub(super) fn move_sender(&mut self, member: usize, link: LinkId) -> Result<i64, String> {
+    pub(super) fn step_sender(&mut self, member: usize, link: LinkId) -> Result<i64, String> {
         let now = self.steady();
-        for _ in 0..WINDOW {
-            let Some(living) = &mut self.members[member].life else { return Ok(i64::MAX) };
-            let log = living.log.clone();
-            let Some((_, sender, _)) = living.senders.iter_mut().find(|(id, ..)| *id == link) else {
+        for _ in 0..FRAMES_PER_STEP {
+            let Some(running) = &mut self.members[member].running else { return Ok(i64::MAX) };
+            let log = running.log.clone();
+            let Some((_, sender, _)) = running.senders.iter_mut().find(|(id, ..)| *id == link) else {
                 return Ok(i64::MAX);
             };
             let (epoch, at, max) = match sender.step(now, &log) {
@@ -36,38 +36,38 @@ impl World {
                     return Ok(i64::MAX);
                 }
             };
-            let view = living.machine.store.view();
-            let body = if max == 0 { None } else { view.log_bytes(at, max, Patience::MayBlock).ok().flatten() };
+            let view = running.machine.store.view();
+            let body = if max == 0 { None } else { view.log_bytes(at, max, ReadMode::Blocking).ok().flatten() };
             let body = body.unwrap_or_default();
-            sender.sent(now, body.len());
-            let head = Head { epoch, at, length: body.len() };
-            self.send(link, Way::ToFollower, Message::Frame(head, body));
+            sender.on_sent(now, body.len());
+            let head = TransferHeader { epoch, at, length: body.len() };
+            self.send(link, Direction::ToFollower, LinkMessage::Frame(head, body));
         }
         Ok(self.now + 1)
     }
 
-    pub(super) fn move_follower(&mut self, member: usize) -> Result<i64, String> {
+    pub(super) fn step_follower(&mut self, member: usize) -> Result<i64, String> {
         let now = self.steady();
         loop {
-            let Some(living) = &mut self.members[member].life else { return Ok(i64::MAX) };
-            match living.agree() {
-                Next::Follows => {}
-                Next::Waits => return Ok(i64::MAX),
-                Next::Adopts(epochs) => {
-                    let (life, news) = (living.number, Incoming::Adopt { epochs, term: None });
-                    self.happens(0, Happening::Linked { member, life, news });
+            let Some(running) = &mut self.members[member].running else { return Ok(i64::MAX) };
+            match running.advance_handshake() {
+                HandshakeStep::Replicate => {}
+                HandshakeStep::Wait => return Ok(i64::MAX),
+                HandshakeStep::AdoptEpochs(epochs) => {
+                    let (incarnation, incoming) = (running.incarnation, LinkEvent::AdoptEpochs { epochs, term: None });
+                    self.schedule(0, SimEvent::LinkInput { member, incarnation, incoming });
                     return Ok(i64::MAX);
                 }
-                Next::Ends => self.give_link_up(member),
+                HandshakeStep::Close => self.abandon_link(member),
             }
-            self.see_other_leader(member);
-            self.tell_following(member);
-            let Some(living) = &mut self.members[member].life else { return Ok(i64::MAX) };
-            match living.follower.step(now, &living.log) {
+            self.check_leader_change(member);
+            self.report_following(member);
+            let Some(running) = &mut self.members[member].running else { return Ok(i64::MAX) };
+            match running.follower.step(now, &running.log) {
                 Ok(follower::Step::Wait { until }) => return Ok(until.0),
                 Ok(follower::Step::Report(report)) => {
-                    if let Some(link) = living.link {
-                        self.send(link, Way::ToLeader, Message::Report(report));
+                    if let Some(link) = running.link {
+                        self.send(link, Direction::ToLeader, LinkMessage::Report(report));
                     }
                 }
                 Ok(follower::Step::Connect) => {
@@ -75,274 +75,274 @@ impl World {
                         return Ok(wake);
                     }
                 }
-                Err(_) => self.give_link_up(member),
+                Err(_) => self.abandon_link(member),
             }
         }
     }
 
     /// A follower ends its link.
-    fn give_link_up(&mut self, member: usize) {
+    fn abandon_link(&mut self, member: usize) {
         let now = self.steady();
-        let Some(living) = &mut self.members[member].life else { return };
-        living.follower.lost(now);
-        if let Some(link) = living.link.take() {
+        let Some(running) = &mut self.members[member].running else { return };
+        running.follower.on_disconnected(now);
+        if let Some(link) = running.link.take() {
             self.break_link(link);
         }
     }
 
     /// The task of the link looks whether it is to follow another member; it does not while it greets.
-    fn see_other_leader(&mut self, member: usize) {
+    fn check_leader_change(&mut self, member: usize) {
         let now = self.steady();
-        let Some(living) = &mut self.members[member].life else { return };
-        let greets = living.link.is_some() && !living.follower.is_following();
-        if greets || !std::mem::take(&mut living.goes_elsewhere) {
+        let Some(running) = &mut self.members[member].running else { return };
+        let is_handshaking = running.link.is_some() && !running.follower.is_following();
+        if is_handshaking || !std::mem::take(&mut running.leader_changed) {
             return;
         }
-        let leader = living.link.and_then(|link| self.network.links.get(&link)).map(|link| link.leader);
+        let leader = running.link.and_then(|link| self.network.links.get(&link)).map(|link| link.leader);
         match leader {
-            None => living.follower.leader_changed(now),
-            leader if leader == living.follows => {}
-            Some(_) => self.give_link_up(member),
+            None => running.follower.on_leader_changed(now),
+            leader if leader == running.upstream => {}
+            Some(_) => self.abandon_link(member),
         }
     }
 
     /// The machine of a member hears whether it follows.
-    fn tell_following(&mut self, member: usize) {
-        let Some(living) = &mut self.members[member].life else { return };
-        let follows = living.link.is_some() && living.follower.is_following();
-        if follows == std::mem::replace(&mut living.told_following, follows) {
+    fn report_following(&mut self, member: usize) {
+        let Some(running) = &mut self.members[member].running else { return };
+        let follows = running.link.is_some() && running.follower.is_following();
+        if follows == std::mem::replace(&mut running.reported_following, follows) {
             return;
         }
-        let (life, leader) = (living.number, "leader".to_owned());
-        let news = match follows {
-            true => Incoming::Following { leader, dialect: Dialect::Ours, reign: None },
-            false => Incoming::Parted { leader, reason: "the link is gone".to_owned(), has_moved: false },
+        let (incarnation, leader) = (running.incarnation, "leader".to_owned());
+        let incoming = match follows {
+            true => LinkEvent::Following { leader, dialect: Dialect::Ours, leader_info: None },
+            false => LinkEvent::Disconnected { leader, reason: "the link is gone".to_owned(), leader_changed: false },
         };
-        self.happens(0, Happening::Linked { member, life, news });
+        self.schedule(0, SimEvent::LinkInput { member, incarnation, incoming });
     }
 
     /// Connects to the leader; when to look again, if not at once.
     fn connect(&mut self, member: usize) -> Option<i64> {
         let now = self.steady();
-        let Some(leader) = self.members[member].life.as_ref().and_then(|living| living.follows) else {
+        let Some(leader) = self.members[member].running.as_ref().and_then(|running| running.upstream) else {
             return Some(i64::MAX);
         };
         let (own, other) = (self.members[member].node, self.members[leader].node);
-        let is_there = self.members[leader].life.is_some();
-        let is_cut = self.network.is_cut(own, other) || self.network.is_cut(other, own);
-        let life = self.members[leader].lives;
-        let living = self.members[member].life.as_mut()?;
-        if !is_there || is_cut {
-            living.follower.lost(now);
+        let is_leader_up = self.members[leader].running.is_some();
+        let is_partitioned = self.network.is_partitioned(own, other) || self.network.is_partitioned(other, own);
+        let incarnation = self.members[leader].incarnations;
+        let running = self.members[member].running.as_mut()?;
+        if !is_leader_up || is_partitioned {
+            running.follower.on_disconnected(now);
             // Connecting takes its time before it fails.
-            return is_cut.then_some(self.now + 3_000);
+            return is_partitioned.then_some(self.now + 3_000);
         }
-        let link = self.network.connect(member, (leader, life), self.now);
+        let link = self.network.connect(member, (leader, incarnation), self.now);
         self.coverage.links += 1;
-        living.link = Some(link);
-        living.follower.connected(now, &living.log);
-        self.send(link, Way::ToLeader, Message::Hello);
+        running.link = Some(link);
+        running.follower.on_connected(now, &running.log);
+        self.send(link, Direction::ToLeader, LinkMessage::Hello);
         None
     }
 
-    pub(super) fn send(&mut self, link: LinkId, way: Way, message: Message) {
-        let Some(ends) = self.network.links.get(&link) else { return };
-        let (follower, leader) = (self.members[ends.follower].node, self.members[ends.leader].node);
-        let (from, to) = if way == Way::ToLeader { (follower, leader) } else { (leader, follower) };
-        let delay = match (from == to, self.traffic.percent(5)) {
+    pub(super) fn send(&mut self, link: LinkId, direction: Direction, message: LinkMessage) {
+        let Some(endpoints) = self.network.links.get(&link) else { return };
+        let (follower, leader) = (self.members[endpoints.follower].node, self.members[endpoints.leader].node);
+        let (from, to) = if direction == Direction::ToLeader { (follower, leader) } else { (leader, follower) };
+        let delay = match (from == to, self.network_rng.percent(5)) {
             (true, _) => 0,
-            (false, true) => self.traffic.below(400),
-            (false, false) => 1 + self.traffic.below(4),
+            (false, true) => self.network_rng.below(400),
+            (false, false) => 1 + self.network_rng.below(4),
         };
         let delayed = (message, i64::try_from(delay).unwrap());
-        if let Some((at, message)) = self.network.send(link, way, delayed, (from, to, self.now)) {
-            self.happens(at - self.now, Happening::Arrive { link, way, message });
+        if let Some((at, message)) = self.network.send(link, direction, delayed, (from, to, self.now)) {
+            self.schedule(at - self.now, SimEvent::LinkMessage { link, direction, message });
         }
     }
 
     /// A link breaks: both ends hear of it, if the ways between them are free.
     pub(super) fn break_link(&mut self, link: LinkId) {
-        self.send(link, Way::ToLeader, Message::End);
-        self.send(link, Way::ToFollower, Message::End);
+        self.send(link, Direction::ToLeader, LinkMessage::End);
+        self.send(link, Direction::ToFollower, LinkMessage::End);
     }
 
-    pub(super) fn arrive(&mut self, link: LinkId, way: Way, message: Message) -> Result<(), String> {
-        let Some(ends) = self.network.links.get(&link).cloned() else { return Ok(()) };
-        if matches!(message, Message::End) {
-            self.network.ended(link, way);
+    pub(super) fn on_link_message(&mut self, link: LinkId, direction: Direction, message: LinkMessage) -> Result<(), String> {
+        let Some(endpoints) = self.network.links.get(&link).cloned() else { return Ok(()) };
+        if matches!(message, LinkMessage::End) {
+            self.network.mark_closed(link, direction);
         }
-        let member = if way == Way::ToLeader { ends.leader } else { ends.follower };
+        let member = if direction == Direction::ToLeader { endpoints.leader } else { endpoints.follower };
         let now = self.steady();
-        let Some(living) = &mut self.members[member].life else { return Ok(()) };
-        let life = living.number;
-        match (way, message) {
-            (Way::ToLeader, Message::Hello) => self.greeted(link, ends.leader),
-            (Way::ToLeader, Message::Report(report)) => self.reported(link, &ends, report),
-            (Way::ToLeader, _) => {
-                living.senders.retain(|(id, ..)| *id != link);
-                self.hear(member, life, Input::Link(Incoming::Closed { session: SessionId(link.0) }))
+        let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        let incarnation = running.incarnation;
+        match (direction, message) {
+            (Direction::ToLeader, LinkMessage::Hello) => self.on_hello(link, endpoints.leader),
+            (Direction::ToLeader, LinkMessage::Report(report)) => self.on_report(link, &endpoints, report),
+            (Direction::ToLeader, _) => {
+                running.senders.retain(|(id, ..)| *id != link);
+                self.deliver_input(member, incarnation, Input::Replication(LinkEvent::Closed { session: SessionId(link.0) }))
             }
-            (Way::ToFollower, _) if living.link != Some(link) => Ok(()),
-            (Way::ToFollower, Message::Welcome(welcome)) => self.welcomed(member, life, link, &welcome),
-            (Way::ToFollower, Message::Frame(head, body)) => self.framed(member, link, head, body),
-            (Way::ToFollower, _) => {
-                living.link = None;
-                living.follower.lost(now);
+            (Direction::ToFollower, _) if running.link != Some(link) => Ok(()),
+            (Direction::ToFollower, LinkMessage::Welcome(welcome)) => self.on_welcome(member, incarnation, link, &welcome),
+            (Direction::ToFollower, LinkMessage::Frame(head, body)) => self.on_frame(member, link, head, body),
+            (Direction::ToFollower, _) => {
+                running.link = None;
+                running.follower.on_disconnected(now);
                 self.turn(member)
             }
         }
     }
 
-    pub(super) fn greeted(&mut self, link: LinkId, leader: usize) -> Result<(), String> {
+    pub(super) fn on_hello(&mut self, link: LinkId, leader: usize) -> Result<(), String> {
         let now = self.steady();
         let options = mqcontainer::broker::link_options(&self.members[leader].config);
         let Some(follower) = self.network.links.get(&link).map(|link| link.follower) else { return Ok(()) };
         let slave = &self.members[follower];
-        let end = slave.life.as_ref().map_or(PhysicalOffset(0), |living| living.log.end);
+        let end = slave.running.as_ref().map_or(PhysicalOffset(0), |running| running.log.end);
         let address = Some(format!("127.0.0.1:{}", slave.config.ports.main));
-        let greeted = Incoming::Greeted { slave: slave.config.identity.id, address, end };
-        let Some(living) = &mut self.members[leader].life else { return Ok(()) };
-        let life = living.number;
-        if !living.log.leads {
-            self.coverage.turned_away += 1;
+        let greeting = LinkEvent::SlaveConnected { slave: slave.config.identity.id, address, end };
+        let Some(running) = &mut self.members[leader].running else { return Ok(()) };
+        let incarnation = running.incarnation;
+        if !running.log.accepts_followers {
+            self.coverage.followers_rejected += 1;
             self.break_link(link);
-            return self.hear(leader, life, Input::Link(greeted));
+            return self.deliver_input(leader, incarnation, Input::Replication(greeting));
         }
         if leader == LEADER {
-            admitted::check(living.has_led)?;
+            admitted::check(running.has_led)?;
         }
-        living.senders.push((link, Sender::new(options, Dialect::Ours, None, now), false));
-        let welcome = Welcome { end: living.log.end, epochs: living.log.epochs.list().to_vec(), reign: None };
-        self.send(link, Way::ToFollower, Message::Welcome(welcome));
+        running.senders.push((link, Sender::new(options, Dialect::Ours, None, now), false));
+        let welcome = Welcome { end: running.log.end, epochs: running.log.epochs.list().to_vec(), reign: None };
+        self.send(link, Direction::ToFollower, LinkMessage::Welcome(welcome));
         self.turn(leader)
     }
 
-    pub(super) fn reported(
+    pub(super) fn on_report(
         &mut self,
         link: LinkId,
-        ends: &crate::brokers::network::Link,
+        endpoints: &crate::brokers::network::Link,
         report: mqcontainer::protocol::ha::Report,
     ) -> Result<(), String> {
-        let now = self.time(ends.leader);
-        let believes = self.bug == Some(Bug::BelieveReports) && self.traffic.percent(5);
-        let (broker, leader) = (self.members[ends.follower].config.identity.id, ends.leader);
-        let Some(living) = &mut self.members[leader].life else { return Ok(()) };
-        let log = living.log.clone();
-        let Some((_, sender, opened)) = living.senders.iter_mut().find(|(id, ..)| *id == link) else { return Ok(()) };
-        let end = match sender.reported(now.steady, report, &log) {
-            Ok(end) if believes => end + 5_000,
+        let now = self.clocks(endpoints.leader);
+        let inflates_report = self.bug == Some(Bug::TrustInflatedReports) && self.network_rng.percent(5);
+        let (broker, leader) = (self.members[endpoints.follower].config.identity.id, endpoints.leader);
+        let Some(running) = &mut self.members[leader].running else { return Ok(()) };
+        let log = running.log.clone();
+        let Some((_, sender, opened)) = running.senders.iter_mut().find(|(id, ..)| *id == link) else { return Ok(()) };
+        let end = match sender.on_report(now.steady, report, &log) {
+            Ok(end) if inflates_report => end + 5_000,
             Ok(end) => end,
             Err(_) => {
                 self.break_link(link);
                 return Ok(());
             }
         };
-        let first = !std::mem::replace(opened, true);
-        living.reported(now, (link, broker), (first, end));
-        self.take_turn(leader)
+        let is_first = !std::mem::replace(opened, true);
+        running.on_report(now, (link, broker), (is_first, end));
+        self.turn_unless_busy(leader)
     }
 
     /// The leader has greeted: the log is cut back if need be, then the epochs are written, then bytes may come.
-    pub(super) fn welcomed(&mut self, member: usize, life: u64, link: LinkId, welcome: &Welcome) -> Result<(), String> {
-        let (now, skips) = (self.steady(), self.bug == Some(Bug::SkipCut));
-        let Some(living) = &mut self.members[member].life else { return Ok(()) };
-        let log = living.log.clone();
-        let agreed = living.follower.welcomed(now, welcome, &log);
-        if self.tells {
+    pub(super) fn on_welcome(&mut self, member: usize, incarnation: u64, link: LinkId, welcome: &Welcome) -> Result<(), String> {
+        let (now, skips_truncation) = (self.steady(), self.bug == Some(Bug::SkipTruncation));
+        let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        let log = running.log.clone();
+        let agreed = running.follower.on_welcome(now, welcome, &log);
+        if self.is_tracing {
             let (own, other) = (log.epochs.list(), &welcome.epochs);
-            let at = self.now - BEGIN;
+            let at = self.now - START_MILLIS;
             println!("{at:>9} {member} greeted: own {} {own:?}, leader {} {other:?}: {agreed:?}", log.end, welcome.end);
         }
-        let cut = match agreed {
-            Ok(agreed) => agreed.cut,
+        let truncate_to = match agreed {
+            Ok(agreed) => agreed.truncate_to,
             // It asks again: the slave has lost what it has said it has.
             Err(_) if member == LEADER => {
-                living.follower.lost(now);
-                living.link = None;
+                running.follower.on_disconnected(now);
+                running.link = None;
                 self.break_link(link);
                 return self.turn(member);
             }
             Err(reason) => return Err(format!("member {member} cannot follow: {reason}")),
         };
         let epochs = Epochs::new(welcome.epochs.iter().copied());
-        let Some(to) = cut else {
-            living.agreeing = Some(Agreeing::Adopt(epochs.clone()));
-            return self.hear(member, life, Input::Link(Incoming::Adopt { epochs, term: None }));
+        let Some(to) = truncate_to else {
+            running.handshake = Some(Handshake::AdoptEpochs(epochs.clone()));
+            return self.deliver_input(member, incarnation, Input::Replication(LinkEvent::AdoptEpochs { epochs, term: None }));
         };
-        if skips && member != LEADER {
+        if skips_truncation && member != LEADER {
             let report = mqcontainer::protocol::ha::Report { epoch: 0, end: log.end };
-            living.follower.connected(now, &log);
-            living.follower.answered_in_java(now, &log);
-            living.agreeing = Some(Agreeing::Adopt(epochs));
-            self.send(link, Way::ToLeader, Message::Report(report));
+            running.follower.on_connected(now, &log);
+            running.follower.on_java_response(now, &log);
+            running.handshake = Some(Handshake::AdoptEpochs(epochs));
+            self.send(link, Direction::ToLeader, LinkMessage::Report(report));
             return Ok(());
         }
-        living.agreeing = Some(Agreeing::Cut { to, refused: log.refused, epochs });
+        running.handshake = Some(Handshake::Truncate { to, refused: log.rejected_frames, epochs });
         if member == LEADER {
-            living.cut(to);
+            running.truncate(to);
             return self.turn(member);
         }
-        self.cut_follower(member, life, to)
+        self.truncate_follower(member, incarnation, to)
     }
 
-    pub(super) fn framed(&mut self, member: usize, link: LinkId, head: Head, body: Bytes) -> Result<(), String> {
-        let now = self.time(member);
-        let Some(living) = &mut self.members[member].life else { return Ok(()) };
-        if living.follower.frame(now.steady, &head).is_err() {
-            living.follower.lost(now.steady);
-            living.link = None;
+    pub(super) fn on_frame(&mut self, member: usize, link: LinkId, head: TransferHeader, body: Bytes) -> Result<(), String> {
+        let now = self.clocks(member);
+        let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        if running.follower.on_frame(now.steady, &head).is_err() {
+            running.follower.on_disconnected(now.steady);
+            running.link = None;
             self.break_link(link);
             return self.turn(member);
         }
         if body.is_empty() {
-            living.hear(Input::Link(Incoming::Heard));
-            return self.take_turn(member);
+            running.push_input(Input::Replication(LinkEvent::Heartbeat));
+            return self.turn_unless_busy(member);
         }
-        let body = if self.bug == Some(Bug::TurnBit) && body.len() > 60 && self.traffic.percent(1) {
-            let mut turned = body.to_vec();
+        let body = if self.bug == Some(Bug::FlipBit) && body.len() > 60 && self.network_rng.percent(1) {
+            let mut flipped = body.to_vec();
             // Within the born host, which no CRC covers.
-            turned[50] ^= 1;
-            turned.into()
+            flipped[50] ^= 1;
+            flipped.into()
         } else {
             body
         };
-        self.coverage.fetched += u64::from(member == LEADER);
+        self.coverage.frames_fetched_by_master += u64::from(member == LEADER);
         if let Some(link) = self.network.links.get(&link) {
             let end = head.at + i64::try_from(body.len()).unwrap();
-            living.copied.push(Copied { leader: link.leader, life: link.life, at: head.at, end });
+            running.unverified_ranges.push(ReplicatedRange { leader: link.leader, incarnation: link.incarnation, at: head.at, end });
         }
-        living.received(now, (head.epoch, head.at), body);
-        self.take_turn(member)
+        running.on_bytes_received(now, (head.epoch, head.at), body);
+        self.turn_unless_busy(member)
     }
 
     /// A follower's log has what came over its links.
-    pub(super) fn compare_copied(&mut self, member: usize) -> Result<(), String> {
-        let Some(living) = &mut self.members[member].life else { return Ok(()) };
-        for Copied { leader, life, at, end } in std::mem::take(&mut living.copied) {
-            if life == self.members[leader].lives {
-                self.compare(leader, member, at, end)?;
+    pub(super) fn verify_replicated_ranges(&mut self, member: usize) -> Result<(), String> {
+        let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        for ReplicatedRange { leader, incarnation, at, end } in std::mem::take(&mut running.unverified_ranges) {
+            if incarnation == self.members[leader].incarnations {
+                self.compare_logs(leader, member, at, end)?;
             }
         }
         Ok(())
     }
 
     /// The part of a follower's log that has just come, beside its leader's.
-    pub(super) fn compare(
+    pub(super) fn compare_logs(
         &self,
         leader: usize,
         member: usize,
         at: PhysicalOffset,
         end: PhysicalOffset,
     ) -> Result<(), String> {
-        let (Some(leader), Some(follower)) = (&self.members[leader].life, &self.members[member].life) else {
+        let (Some(leader), Some(follower)) = (&self.members[leader].running, &self.members[member].running) else {
             return Ok(());
         };
         let len = usize::try_from(end - at).unwrap();
         let read =
-            |store: &mqcontainer::store::Store| store.view().log_bytes(at, len, Patience::MayBlock).ok().flatten();
+            |store: &mqcontainer::store::Store| store.view().log_bytes(at, len, ReadMode::Blocking).ok().flatten();
         match (read(&leader.machine.store), read(&follower.machine.store)) {
-            (Some(one), Some(other)) => {
-                prefix::check(at.0, &self.damage.without(at, one), &self.damage.without(at, other))
+            (Some(leader_bytes), Some(follower_bytes)) => {
+                prefix::check(at.0, &self.corruption.mask_corruption(at, leader_bytes), &self.corruption.mask_corruption(at, follower_bytes))
             }
             _ => Ok(()),
         }

@@ -29,101 +29,101 @@ use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ha::{Dialect, Head, Welcome};
+use mqcontainer::protocol::ha::{Dialect, TransferHeader, Welcome};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::record::RecordHead;
-use mqcontainer::replication::Incoming;
+use mqcontainer::protocol::record::RecordHeader;
+use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::follower;
 use mqcontainer::replication::progress::SessionId;
 use mqcontainer::replication::sender::{self, Sender};
-use mqcontainer::store::{Job, Patience};
+use mqcontainer::store::{Job, ReadMode};
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::invariants::{
     acknowledged, admitted, converged, counted, epochs, kept, prefix, replicated, survived,
 };
-use crate::brokers::load::{Acknowledged, Load};
-use crate::brokers::member::{Life, Member, config};
-use crate::brokers::network::{LinkId, Message, Network, Way};
-use crate::brokers::surroundings::{FileWrite, Kind, Wishes};
-use crate::disk::{Chance, Crash, SimDisk};
+use crate::brokers::load::{AcknowledgedMessage, Load};
+use crate::brokers::member::{RunningBroker, Member, config};
+use crate::brokers::network::{LinkId, LinkMessage, Network, Direction};
+use crate::brokers::surroundings::{FileWrite, FileKind, TurnEffects};
+use crate::disk::{SimRng, Crash, SimDisk};
 
 /// When every run begins.
-const BEGIN: i64 = 1_700_000_000_000;
+const START_MILLIS: i64 = 1_700_000_000_000;
 /// The leader is the first member.
 const LEADER: usize = 0;
 /// Events of a run; an ordinary one has some ten thousand.
-const HAPPENINGS_MAX: u64 = 500_000;
+const EVENTS_MAX: u64 = 500_000;
 /// Simulated milliseconds in which everything must be whole again.
-const HEALING: i64 = 90_000;
+const HEAL_MILLIS: i64 = 90_000;
 /// Enough to know how long a record is.
-const HEAD_BYTES: usize = 128;
+const HEADER_BYTES: usize = 128;
 /// Every broker looks at its clock so often, as the actor does.
-const LOOKS_EVERY: i64 = 1_000;
+const TICK_MILLIS: i64 = 1_000;
 /// Of a hundred things that a broker hears so many come while it is busy, and wait for its next turn.
-const WAITING_PERCENT: u64 = 20;
+const BUSY_PERCENT: u64 = 20;
 
 /// Something that will happen to a life of a member; nothing when it has died by then.
-enum Happening {
+enum SimEvent {
     Wake {
         member: usize,
-        life: u64,
+        incarnation: u64,
     },
     Job {
         member: usize,
-        life: u64,
+        incarnation: u64,
         job: Box<Job>,
     },
-    File {
+    WriteFile {
         member: usize,
-        life: u64,
+        incarnation: u64,
         write: FileWrite,
     },
-    Arrive {
+    LinkMessage {
         link: LinkId,
-        way: Way,
-        message: Message,
+        direction: Direction,
+        message: LinkMessage,
     },
     /// The task of a link tells its broker something.
-    Linked {
+    LinkInput {
         member: usize,
-        life: u64,
-        news: Incoming,
+        incarnation: u64,
+        incoming: LinkEvent,
     },
     /// A delay level is read from there on.
     ReadDelayed {
         member: usize,
-        life: u64,
+        incarnation: u64,
         level: usize,
         from: QueueOffset,
     },
     /// A broker reads its store for itself.
     Scan {
         member: usize,
-        life: u64,
+        incarnation: u64,
         scan: Arc<dyn Scan>,
     },
     /// Another master has stored a message, or has not answered.
     Escaped {
         member: usize,
-        life: u64,
+        incarnation: u64,
         then: AfterEscape,
         result: Result<(), String>,
     },
     /// Followers look how far their leader is.
-    AskLeader,
+    PollLeader,
     /// The NameServer says who is in the group.
-    Named,
+    PublishMembers,
     /// A request of another member comes.
-    Asked {
+    CallRequest {
         call: u64,
         to: usize,
         command: Command,
     },
     /// Its answer comes, or none.
-    Called {
+    CallResult {
         call: u64,
-        answer: Result<Command, String>,
+        response: Result<Command, String>,
     },
     Start {
         member: usize,
@@ -131,7 +131,7 @@ enum Happening {
     Produce,
     Fault,
     /// An operator looks at the group.
-    Operate,
+    RunOperator,
     Heal,
 }
 
@@ -141,32 +141,32 @@ pub struct Coverage {
     pub acknowledged: u64,
     pub power_failures: u64,
     pub process_crashes: u64,
-    pub cuts_of_ways: u64,
-    pub cuts_of_logs: u64,
+    pub partitions: u64,
+    pub truncations: u64,
     /// Wall clocks that were set.
-    pub clocks: u64,
+    pub clock_steps: u64,
     pub restarts: u64,
     pub links: u64,
     /// Files of a log that were deleted because they had expired.
-    pub cleanings: u64,
+    pub retention_runs: u64,
     /// Masters that led after joining; those that had fetched something; followers that came before.
-    pub led: u64,
-    pub fetched: u64,
-    pub turned_away: u64,
+    pub promotions: u64,
+    pub frames_fetched_by_master: u64,
+    pub followers_rejected: u64,
     /// Followers that stood apart until an operator came.
-    pub apart: u64,
+    pub divergences: u64,
     pub disks_changed: u64,
     /// Bits that a disk has turned.
-    pub turned_bits: u64,
+    pub flipped_bits: u64,
     /// Messages that came at their time; those that other masters took.
     pub delayed: u64,
     pub escaped: u64,
     /// Brokers that found the folder of another one.
-    pub folders_mixed_up: u64,
+    pub foreign_stores: u64,
     /// Followers that got a new disk.
-    pub replaced: u64,
+    pub follower_disks_replaced: u64,
     /// Leaders that got one, after all their followers.
-    pub leaders_replaced: u64,
+    pub leader_disks_replaced: u64,
 }
 
 impl Coverage {
@@ -174,242 +174,242 @@ impl Coverage {
         self.acknowledged += other.acknowledged;
         self.power_failures += other.power_failures;
         self.process_crashes += other.process_crashes;
-        self.cuts_of_ways += other.cuts_of_ways;
-        self.cuts_of_logs += other.cuts_of_logs;
-        self.clocks += other.clocks;
+        self.partitions += other.partitions;
+        self.truncations += other.truncations;
+        self.clock_steps += other.clock_steps;
         self.restarts += other.restarts;
         self.links += other.links;
-        self.cleanings += other.cleanings;
-        self.led += other.led;
-        self.fetched += other.fetched;
-        self.turned_away += other.turned_away;
-        self.apart += other.apart;
+        self.retention_runs += other.retention_runs;
+        self.promotions += other.promotions;
+        self.frames_fetched_by_master += other.frames_fetched_by_master;
+        self.followers_rejected += other.followers_rejected;
+        self.divergences += other.divergences;
         self.disks_changed += other.disks_changed;
-        self.turned_bits += other.turned_bits;
+        self.flipped_bits += other.flipped_bits;
         self.delayed += other.delayed;
         self.escaped += other.escaped;
-        self.folders_mixed_up += other.folders_mixed_up;
-        self.replaced += other.replaced;
-        self.leaders_replaced += other.leaders_replaced;
+        self.foreign_stores += other.foreign_stores;
+        self.follower_disks_replaced += other.follower_disks_replaced;
+        self.leader_disks_replaced += other.leader_disks_replaced;
     }
 
     /// A range of seeds that never met one of these proves little.
-    pub fn check_nothing_is_missing(&self) {
+    pub fn assert_complete(&self) {
         // Logs are seldom cut since a master asks its slaves first: of 300 seeds none may have it. A planted mistake shows that it happens.
-        let faults = [self.power_failures, self.process_crashes, self.cuts_of_ways, self.cleanings, self.clocks];
-        let joining = [self.led, self.fetched, self.turned_away, self.apart, self.disks_changed, self.turned_bits];
-        let others = [self.delayed, self.escaped, self.folders_mixed_up, self.leaders_replaced, self.acknowledged];
-        assert!(faults.into_iter().chain(joining).chain(others).all(|count| count > 0), "{self:?}");
+        let faults = [self.power_failures, self.process_crashes, self.partitions, self.retention_runs, self.clock_steps];
+        let pre_online = [self.promotions, self.frames_fetched_by_master, self.followers_rejected, self.divergences, self.disks_changed, self.flipped_bits];
+        let others = [self.delayed, self.escaped, self.foreign_stores, self.leader_disks_replaced, self.acknowledged];
+        assert!(faults.into_iter().chain(pre_online).chain(others).all(|count| count > 0), "{self:?}");
     }
 }
 
 pub struct World {
     now: i64,
-    tells: bool,
-    queue: BTreeMap<(i64, u64), Happening>,
-    number: u64,
-    happened: u64,
-    faults: Chance,
-    traffic: Chance,
-    pool: Chance,
-    producers: Chance,
+    is_tracing: bool,
+    event_queue: BTreeMap<(i64, u64), SimEvent>,
+    last_event_id: u64,
+    events_handled: u64,
+    fault_rng: SimRng,
+    network_rng: SimRng,
+    io_rng: SimRng,
+    producer_rng: SimRng,
     disks: Vec<SimDisk>,
     /// How far the wall clock of each machine is ahead.
-    clocks: Vec<i64>,
-    times: Chance,
+    clock_offsets: Vec<i64>,
+    clock_rng: SimRng,
     /// What comes while a member is busy.
-    turns: Chance,
+    turn_rng: SimRng,
     /// How far jobs are when their machine ends.
-    interrupted: Chance,
+    interruption_rng: SimRng,
     members: Vec<Member>,
     network: Network,
     load: Load,
     /// What each member had at most, as safe as its flush mode promises.
-    held: Vec<i64>,
+    durable_ends: Vec<i64>,
     /// When the disk of each member is in its place again.
-    back: Vec<i64>,
+    down_until: Vec<i64>,
     /// The end of the last message the leader must keep.
-    promised: i64,
+    required_end: i64,
     epochs: Vec<i32>,
-    needed: usize,
+    required_followers: usize,
     /// Whether the brokers join their group before they take part.
-    joins: bool,
+    uses_pre_online: bool,
     /// Whether the leader may come back with another disk.
     changes_disks: bool,
     group: group::Group,
-    copies: copies::Copies,
-    healing: bool,
+    divergence: copies::Divergence,
+    is_healing: bool,
     bug: Option<Bug>,
-    damage: damage::Damage,
-    delays: delays::Delays,
-    folders: folders::Folders,
-    replacing: replacing::Replacing,
+    corruption: damage::Corruption,
+    delayed_messages: delays::DelayedMessages,
+    foreign_store: folders::ForeignStore,
+    disk_replacement: replacing::DiskReplacement,
     pub coverage: Coverage,
 }
 
 /// How the brokers of a run begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beginning {
+pub enum StartupMode {
     /// As the seed says.
-    Drawn,
+    FromSeed,
     /// The master leads from its first moment.
-    AtOnce,
+    Immediate,
     /// They join their group.
-    Joining,
+    PreOnline,
 }
 
 /// One seed, from the beginning to the end of phase two.
-pub fn run(seed: u64, beginning: Beginning, bug: Option<Bug>) -> Result<Coverage, String> {
-    let mut world = World::new(seed, beginning, bug);
-    world.phases()?;
+pub fn run(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
+    let mut world = World::new(seed, startup_mode, bug);
+    world.run_phases()?;
     Ok(world.coverage)
 }
 
 impl World {
-    fn new(seed: u64, beginning: Beginning, bug: Option<Bug>) -> World {
-        let mut chance = Chance::new(seed);
-        let followers = 1 + chance.below(2);
-        let in_sync = 1 + chance.below(followers + 1).max(u64::from(chance.percent(80)));
-        let beside = chance.percent(25);
-        let mut flush = || if chance.percent(60) { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+    fn new(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> World {
+        let mut rng = SimRng::new(seed);
+        let followers = 1 + rng.below(2);
+        let in_sync = 1 + rng.below(followers + 1).max(u64::from(rng.percent(80)));
+        let shares_host = rng.percent(25);
+        let mut flush = || if rng.percent(60) { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let flushes: Vec<&str> = (0..=followers).map(|_| flush()).collect();
-        let node = |id: u64| if id == 1 && beside { 0 } else { usize::try_from(id).unwrap() };
-        let [faults, traffic, pool, producers] = [(); 4].map(|()| Chance::new(chance.next()));
-        let disks: Vec<SimDisk> = flushes.iter().map(|_| SimDisk::new(chance.next())).collect();
+        let node = |id: u64| if id == 1 && shares_host { 0 } else { usize::try_from(id).unwrap() };
+        let [fault_rng, network_rng, io_rng, producer_rng] = [(); 4].map(|()| SimRng::new(rng.next()));
+        let disks: Vec<SimDisk> = flushes.iter().map(|_| SimDisk::new(rng.next())).collect();
         // Drawn last, and from a stream of its own: the runs of a group that does not join are as they were before.
-        let drawn = chance.percent(40);
-        let joins = match beginning {
-            Beginning::Drawn => drawn && bug.is_none_or(Bug::is_of_joining),
-            beginning => beginning == Beginning::Joining,
+        let pre_online_by_seed = rng.percent(40);
+        let uses_pre_online = match startup_mode {
+            StartupMode::FromSeed => pre_online_by_seed && bug.is_none_or(Bug::needs_pre_online),
+            startup_mode => startup_mode == StartupMode::PreOnline,
         };
         let group = format!("totalReplicas = {}\ninSyncReplicas = {in_sync}", followers + 1);
-        let acting = if joins { "\nenableSlaveActingMaster = true\nslaveReadEnable = true" } else { "" };
+        let acting = if uses_pre_online { "\nenableSlaveActingMaster = true\nslaveReadEnable = true" } else { "" };
         let member = |(id, flush): (u64, &&str)| {
             let role = if id == 0 { "SYNC_MASTER" } else { "SLAVE" };
-            let lines = format!("brokerRole = \"{role}\"\nflushDiskType = \"{flush}\"\n{group}{acting}");
-            Member { config: config(id, &lines), node: node(id), life: None, lives: 0, wakes: None }
+            let config_lines = format!("brokerRole = \"{role}\"\nflushDiskType = \"{flush}\"\n{group}{acting}");
+            Member { config: config(id, &config_lines), node: node(id), running: None, incarnations: 0, next_turn_at: None }
         };
         let members: Vec<Member> = (0..).zip(&flushes).map(member).collect();
         World {
-            now: BEGIN,
-            tells: std::env::var("SIM_SEED").is_ok(),
-            queue: BTreeMap::new(),
-            number: 0,
-            happened: 0,
-            faults,
-            traffic,
-            pool,
-            producers,
-            clocks: vec![0; disks.len()],
+            now: START_MILLIS,
+            is_tracing: std::env::var("SIM_SEED").is_ok(),
+            event_queue: BTreeMap::new(),
+            last_event_id: 0,
+            events_handled: 0,
+            fault_rng,
+            network_rng,
+            io_rng,
+            producer_rng,
+            clock_offsets: vec![0; disks.len()],
             disks,
-            held: vec![0; members.len()],
-            back: vec![0; members.len()],
-            group: group::Group::new(members.len(), Chance::new(chance.next())),
-            times: Chance::new(chance.next()),
-            copies: copies::Copies::new(members.len(), Chance::new(chance.next())),
-            damage: damage::Damage::new(Chance::new(chance.next())),
-            delays: delays::Delays::new(members.len(), Chance::new(chance.next())),
-            folders: folders::Folders::new(),
-            replacing: replacing::Replacing::new(members.len(), Chance::new(chance.next()), bug),
-            turns: Chance::new(chance.next()),
+            durable_ends: vec![0; members.len()],
+            down_until: vec![0; members.len()],
+            group: group::Group::new(members.len(), SimRng::new(rng.next())),
+            clock_rng: SimRng::new(rng.next()),
+            divergence: copies::Divergence::new(members.len(), SimRng::new(rng.next())),
+            corruption: damage::Corruption::new(SimRng::new(rng.next())),
+            delayed_messages: delays::DelayedMessages::new(members.len(), SimRng::new(rng.next())),
+            foreign_store: folders::ForeignStore::new(),
+            disk_replacement: replacing::DiskReplacement::new(members.len(), SimRng::new(rng.next()), bug),
+            turn_rng: SimRng::new(rng.next()),
             members,
             network: Network::default(),
             load: Load::default(),
-            promised: 0,
+            required_end: 0,
             epochs: Vec::new(),
-            needed: usize::try_from(in_sync - 1).unwrap(),
-            joins,
-            changes_disks: bug.is_none_or(|bug| bug == Bug::ThrowAway) && chance.percent(50),
-            interrupted: Chance::new(chance.next()),
-            healing: false,
+            required_followers: usize::try_from(in_sync - 1).unwrap(),
+            uses_pre_online,
+            changes_disks: bug.is_none_or(|bug| bug == Bug::SkipQuarantine) && rng.percent(50),
+            interruption_rng: SimRng::new(rng.next()),
+            is_healing: false,
             bug,
             coverage: Coverage::default(),
         }
     }
 
-    fn phases(&mut self) -> Result<(), String> {
+    fn run_phases(&mut self) -> Result<(), String> {
         for member in 0..self.members.len() {
-            self.happens(0, Happening::Start { member });
+            self.schedule(0, SimEvent::Start { member });
         }
-        if self.joins {
-            self.happens(0, Happening::Named);
+        if self.uses_pre_online {
+            self.schedule(0, SimEvent::PublishMembers);
         }
-        self.happens(10, Happening::Produce);
-        self.happens(500, Happening::Fault);
-        self.happens(1_000, Happening::Operate);
-        self.happens(1_000, Happening::AskLeader);
-        let until = self.now + 3_000 + i64::try_from(self.faults.below(12_000)).unwrap();
+        self.schedule(10, SimEvent::Produce);
+        self.schedule(500, SimEvent::Fault);
+        self.schedule(1_000, SimEvent::RunOperator);
+        self.schedule(1_000, SimEvent::PollLeader);
+        let until = self.now + 3_000 + i64::try_from(self.fault_rng.below(12_000)).unwrap();
         self.run_until(until)?;
-        self.healing = true;
-        self.happens(0, Happening::Heal);
-        self.run_until(self.now + HEALING)?;
-        self.check_whole()
+        self.is_healing = true;
+        self.schedule(0, SimEvent::Heal);
+        self.run_until(self.now + HEAL_MILLIS)?;
+        self.check_final_state()
     }
 
-    fn happens(&mut self, after: i64, what: Happening) {
-        self.number += 1;
-        self.queue.insert((self.now + after.max(0), self.number), what);
+    fn schedule(&mut self, after: i64, event: SimEvent) {
+        self.last_event_id += 1;
+        self.event_queue.insert((self.now + after.max(0), self.last_event_id), event);
     }
 
     fn run_until(&mut self, until: i64) -> Result<(), String> {
-        while let Some(((at, _), what)) = self.queue.pop_first() {
+        while let Some(((at, _), event)) = self.event_queue.pop_first() {
             if at > until {
-                self.number += 1;
-                self.queue.insert((at, self.number), what);
+                self.last_event_id += 1;
+                self.event_queue.insert((at, self.last_event_id), event);
                 break;
             }
             self.now = self.now.max(at);
-            self.happened += 1;
-            if self.happened > HAPPENINGS_MAX {
-                return Err(format!("{HAPPENINGS_MAX} events and no end: something turns in a circle"));
+            self.events_handled += 1;
+            if self.events_handled > EVENTS_MAX {
+                return Err(format!("{EVENTS_MAX} events and no end: something turns in a circle"));
             }
             self.disks.iter().for_each(|disk| disk.set_now(self.now));
-            self.happen(what)?;
+            self.handle_event(event)?;
         }
         self.now = until;
         Ok(())
     }
 
-    fn happen(&mut self, what: Happening) -> Result<(), String> {
-        match what {
-            Happening::Wake { member, life } => {
-                if self.members[member].wakes != Some(self.now) || !self.lives(member, life) {
+    fn handle_event(&mut self, event: SimEvent) -> Result<(), String> {
+        match event {
+            SimEvent::Wake { member, incarnation } => {
+                if self.members[member].next_turn_at != Some(self.now) || !self.is_current_incarnation(member, incarnation) {
                     return Ok(());
                 }
-                self.members[member].wakes = None;
+                self.members[member].next_turn_at = None;
                 self.turn(member)
             }
-            Happening::Job { member, life, job } => {
+            SimEvent::Job { member, incarnation, job } => {
                 let disk = self.disks[self.members[member].node].clone();
-                if !self.lives(member, life) {
+                if !self.is_current_incarnation(member, incarnation) {
                     return Ok(());
                 }
                 // As often as not the device was synced for several brokers at once.
-                let together = job.device().is_some() && self.now % 2 == 0;
-                let is_durable = together && disk.volume(Path::new("")).and_then(|volume| volume.sync()).is_ok();
-                let done = if is_durable { job.synced() } else { job.run(&disk) };
-                self.hear(member, life, Input::Job(done))
+                let is_shared_sync = job.device().is_some() && self.now % 2 == 0;
+                let is_durable = is_shared_sync && disk.volume(Path::new("")).and_then(|volume| volume.sync()).is_ok();
+                let done = if is_durable { job.complete_as_synced() } else { job.run(&disk) };
+                self.deliver_input(member, incarnation, Input::Job(done))
             }
-            Happening::File { member, life, write } => self.write_file(member, life, write),
-            Happening::Arrive { link, way, message } => self.arrive(link, way, message),
-            Happening::Linked { member, life, news } => self.hear(member, life, Input::Link(news)),
-            Happening::ReadDelayed { member, life, level, from } => self.read_delayed(member, life, (level, from)),
-            Happening::Scan { member, life, scan } => self.scan(member, life, &*scan),
-            Happening::Escaped { member, life, then, result } => {
-                self.hear(member, life, Input::Event(Event::Escaped { then, result }))
+            SimEvent::WriteFile { member, incarnation, write } => self.write_file(member, incarnation, write),
+            SimEvent::LinkMessage { link, direction, message } => self.on_link_message(link, direction, message),
+            SimEvent::LinkInput { member, incarnation, incoming } => self.deliver_input(member, incarnation, Input::Replication(incoming)),
+            SimEvent::ReadDelayed { member, incarnation, level, from } => self.read_delayed(member, incarnation, (level, from)),
+            SimEvent::Scan { member, incarnation, scan } => self.scan(member, incarnation, &*scan),
+            SimEvent::Escaped { member, incarnation, then, result } => {
+                self.deliver_input(member, incarnation, Input::Event(Event::Escaped { then, result }))
             }
-            Happening::AskLeader => {
-                self.ask_leader();
+            SimEvent::PollLeader => {
+                self.poll_leader();
                 Ok(())
             }
-            Happening::Named => self.name_members(),
-            Happening::Asked { call, to, command } => self.asked(call, to, command),
-            Happening::Called { call, answer } => self.called(call, answer),
-            Happening::Start { member } => self.start(member),
-            Happening::Produce => self.produce(),
-            Happening::Fault => self.fault(),
-            Happening::Operate => self.operate(),
-            Happening::Heal => {
+            SimEvent::PublishMembers => self.publish_members(),
+            SimEvent::CallRequest { call, to, command } => self.on_call_request(call, to, command),
+            SimEvent::CallResult { call, response } => self.on_call_result(call, response),
+            SimEvent::Start { member } => self.start(member),
+            SimEvent::Produce => self.produce(),
+            SimEvent::Fault => self.inject_fault(),
+            SimEvent::RunOperator => self.run_operator(),
+            SimEvent::Heal => {
                 self.heal();
                 Ok(())
             }
@@ -417,42 +417,42 @@ impl World {
     }
 
     /// A line of the run's story, when somebody wants to read it.
-    fn tell(&self, line: impl FnOnce() -> String) {
-        if self.tells {
-            println!("{:>9} {}", self.now - BEGIN, line());
+    fn trace(&self, line: impl FnOnce() -> String) {
+        if self.is_tracing {
+            println!("{:>9} {}", self.now - START_MILLIS, line());
         }
     }
 
     /// By the clocks of a member's machine.
-    fn time(&self, member: usize) -> Now {
-        let set_by = self.clocks[self.members[member].node];
-        Now { wall: Millis(self.now + set_by), steady: self.steady() }
+    fn clocks(&self, member: usize) -> Now {
+        let clock_offset = self.clock_offsets[self.members[member].node];
+        Now { wall: Millis(self.now + clock_offset), steady: self.steady() }
     }
 
     fn steady(&self) -> Moment {
         Moment(self.now)
     }
 
-    fn lives(&self, member: usize, life: u64) -> bool {
-        self.members[member].life.as_ref().is_some_and(|living| living.number == life)
+    fn is_current_incarnation(&self, member: usize, incarnation: u64) -> bool {
+        self.members[member].running.as_ref().is_some_and(|running| running.incarnation == incarnation)
     }
 
     /// This life of a member, unless it is over.
-    fn living(&mut self, member: usize, life: u64) -> Option<&mut Life> {
-        self.members[member].life.as_mut().filter(|living| living.number == life)
+    fn running_broker(&mut self, member: usize, incarnation: u64) -> Option<&mut RunningBroker> {
+        self.members[member].running.as_mut().filter(|running| running.incarnation == incarnation)
     }
 
     /// A member hears something: at once, or with all else that comes while it is busy.
-    fn hear(&mut self, member: usize, life: u64, input: Input) -> Result<(), String> {
-        let Some(living) = self.living(member, life) else { return Ok(()) };
-        living.hear(input);
-        self.take_turn(member)
+    fn deliver_input(&mut self, member: usize, incarnation: u64, input: Input) -> Result<(), String> {
+        let Some(running) = self.running_broker(member, incarnation) else { return Ok(()) };
+        running.push_input(input);
+        self.turn_unless_busy(member)
     }
 
     /// A turn of a member that has heard something, if it is not busy.
-    fn take_turn(&mut self, member: usize) -> Result<(), String> {
-        if self.turns.percent(WAITING_PERCENT) {
-            let pause = 1 + i64::try_from(self.turns.below(5)).unwrap();
+    fn turn_unless_busy(&mut self, member: usize) -> Result<(), String> {
+        if self.turn_rng.percent(BUSY_PERCENT) {
+            let pause = 1 + i64::try_from(self.turn_rng.below(5)).unwrap();
             self.wake(member, self.now + pause);
             return Ok(());
         }
@@ -461,192 +461,192 @@ impl World {
 
     /// A member takes all that has come, and what follows from it.
     fn turn(&mut self, member: usize) -> Result<(), String> {
-        let now = self.time(member);
-        let Some(living) = &mut self.members[member].life else { return Ok(()) };
-        let wishes = living.turn(now);
-        self.follow_up(member, wishes)
+        let now = self.clocks(member);
+        let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        let effects = running.turn(now);
+        self.after_turn(member, effects)
     }
 
     /// A member has a turn then, or before.
     fn wake(&mut self, member: usize, at: i64) {
-        let Member { life: Some(living), wakes, .. } = &mut self.members[member] else { return };
-        let life = living.number;
-        if wakes.is_none_or(|wakes| wakes > at) {
-            *wakes = Some(at);
-            self.happens(at - self.now, Happening::Wake { member, life });
+        let Member { running: Some(running), next_turn_at, .. } = &mut self.members[member] else { return };
+        let incarnation = running.incarnation;
+        if next_turn_at.is_none_or(|next_turn_at| next_turn_at > at) {
+            *next_turn_at = Some(at);
+            self.schedule(at - self.now, SimEvent::Wake { member, incarnation });
         }
     }
 
     /// What a turn leaves to the world goes its ways; then the member's links move.
-    fn follow_up(&mut self, member: usize, wishes: Wishes) -> Result<(), String> {
-        let Member { config, life: Some(living), .. } = &mut self.members[member] else { return Ok(()) };
-        if let Some(upstream) = &wishes.follows {
-            living.told_to_follow(upstream, config);
+    fn after_turn(&mut self, member: usize, effects: TurnEffects) -> Result<(), String> {
+        let Member { config, running: Some(running), .. } = &mut self.members[member] else { return Ok(()) };
+        if let Some(upstream) = &effects.new_upstream {
+            running.on_follow_action(upstream, config);
         }
-        let (life, failure) = (living.number, living.machine.take_failure());
-        let honest = living.machine.log_state().durable.0;
-        self.held[member] = self.held[member].max(honest);
-        self.look_who_leads(member)?;
-        self.look_aside(member)?;
-        self.look_if_ready(member)?;
-        self.compare_copied(member)?;
-        for part in &wishes.appended {
-            self.look_for_due(member, *part)?;
+        let (incarnation, failure) = (running.incarnation, running.machine.take_failure());
+        let durable_end = running.machine.log_state().durable.0;
+        self.durable_ends[member] = self.durable_ends[member].max(durable_end);
+        self.check_new_leader(member)?;
+        self.check_quarantine(member)?;
+        self.check_readiness(member)?;
+        self.verify_replicated_ranges(member)?;
+        for part in &effects.appended {
+            self.scan_for_deliveries(member, *part)?;
         }
-        self.carry_out(member, life, wishes)?;
+        self.apply_effects(member, incarnation, effects)?;
         if failure.is_some() {
-            self.die(member);
-            let pause = i64::try_from(self.faults.below(1_000)).unwrap();
-            self.happens(pause, Happening::Start { member });
+            self.kill_broker(member);
+            let pause = i64::try_from(self.fault_rng.below(1_000)).unwrap();
+            self.schedule(pause, SimEvent::Start { member });
             return Ok(());
         }
-        let wake = self.move_links(member)?;
-        let Some(living) = &self.members[member].life else { return Ok(()) };
-        let deadline = living.machine.next_deadline().0.min(wake).min(self.now + LOOKS_EVERY).max(self.now + 1);
+        let wake = self.step_links(member)?;
+        let Some(running) = &self.members[member].running else { return Ok(()) };
+        let deadline = running.machine.next_deadline().0.min(wake).min(self.now + TICK_MILLIS).max(self.now + 1);
         self.wake(member, deadline);
         Ok(())
     }
 
-    fn scan(&mut self, member: usize, life: u64, scan: &dyn Scan) -> Result<(), String> {
-        let Some(living) = self.members[member].life.as_ref().filter(|living| living.number == life) else {
+    fn scan(&mut self, member: usize, incarnation: u64, scan: &dyn Scan) -> Result<(), String> {
+        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation) else {
             return Ok(());
         };
-        let event = scan.run(&living.machine.store.view());
-        self.hear(member, life, Input::Event(event))
+        let event = scan.run(&running.machine.store.view());
+        self.deliver_input(member, incarnation, Input::Event(event))
     }
 
     /// Jobs and files wait for the pool, questions and answers go to others.
-    fn carry_out(&mut self, member: usize, life: u64, wishes: Wishes) -> Result<(), String> {
-        for escaped in wishes.escapes {
-            self.escape(member, life, escaped)?;
+    fn apply_effects(&mut self, member: usize, incarnation: u64, effects: TurnEffects) -> Result<(), String> {
+        for escaped in effects.escapes {
+            self.escape(member, incarnation, escaped)?;
         }
-        for (level, from) in wishes.reads {
-            let takes = i64::try_from(self.pool.below(5)).unwrap();
-            self.happens(takes, Happening::ReadDelayed { member, life, level, from });
+        for (level, from) in effects.delayed_reads {
+            let latency = i64::try_from(self.io_rng.below(5)).unwrap();
+            self.schedule(latency, SimEvent::ReadDelayed { member, incarnation, level, from });
         }
-        for scan in wishes.scans {
-            let takes = i64::try_from(self.pool.below(5)).unwrap();
-            self.happens(takes, Happening::Scan { member, life, scan });
+        for scan in effects.scans {
+            let latency = i64::try_from(self.io_rng.below(5)).unwrap();
+            self.schedule(latency, SimEvent::Scan { member, incarnation, scan });
         }
-        for job in wishes.jobs {
-            let delay = if self.pool.percent(10) { self.pool.below(300) } else { self.pool.below(10) };
+        for job in effects.jobs {
+            let delay = if self.io_rng.percent(10) { self.io_rng.below(300) } else { self.io_rng.below(10) };
             let job = Box::new(job);
-            self.happens(i64::try_from(delay).unwrap(), Happening::Job { member, life, job });
+            self.schedule(i64::try_from(delay).unwrap(), SimEvent::Job { member, incarnation, job });
         }
-        for write in wishes.files {
-            let delay = i64::try_from(self.pool.below(20)).unwrap();
-            self.happens(delay, Happening::File { member, life, write });
+        for write in effects.files {
+            let delay = i64::try_from(self.io_rng.below(20)).unwrap();
+            self.schedule(delay, SimEvent::WriteFile { member, incarnation, write });
         }
-        for call in wishes.calls {
-            self.call(member, life, call);
+        for call in effects.calls {
+            self.call(member, incarnation, call);
         }
-        for (to, answer) in wishes.replies {
-            let asked = self.members[member].life.as_mut().and_then(|living| living.asked.remove(&to));
-            if let Some(call) = asked {
-                self.answer_call(member, call, answer);
+        for (to, response) in effects.replies {
+            let pending_call = self.members[member].running.as_mut().and_then(|running| running.pending_calls.remove(&to));
+            if let Some(call) = pending_call {
+                self.respond_to_call(member, call, response);
                 continue;
             }
-            self.answered(to.0, &answer)?;
-            if self.bug == Some(Bug::AnswerTwice) && self.traffic.percent(2) {
-                self.answered(to.0, &answer)?;
+            self.on_send_response(to.0, &response)?;
+            if self.bug == Some(Bug::RespondTwice) && self.network_rng.percent(2) {
+                self.on_send_response(to.0, &response)?;
             }
         }
         Ok(())
     }
 
-    fn answered(&mut self, request: u64, answer: &Command) -> Result<(), String> {
-        let Some(message) = self.load.answered(self.now, request, answer)? else { return Ok(()) };
-        let Some(living) = &self.members[LEADER].life else { return Ok(()) };
+    fn on_send_response(&mut self, request: u64, response: &Command) -> Result<(), String> {
+        let Some(message) = self.load.on_response(self.now, request, response)? else { return Ok(()) };
+        let Some(running) = &self.members[LEADER].running else { return Ok(()) };
         // It need not be in its queue yet.
         let record =
-            living.machine.store.view().log_bytes(PhysicalOffset(message.physical), HEAD_BYTES, Patience::MayBlock);
-        let head = record.ok().flatten().and_then(|record| RecordHead::parse(&record).ok());
-        let head = head.ok_or(format!("no record at {}", message.physical))?;
-        let end = message.physical + i64::try_from(head.total_size).unwrap();
+            running.machine.store.view().log_bytes(PhysicalOffset(message.physical_offset), HEADER_BYTES, ReadMode::Blocking);
+        let header = record.ok().flatten().and_then(|record| RecordHeader::parse(&record).ok());
+        let header = header.ok_or(format!("no record at {}", message.physical_offset))?;
+        let end = message.physical_offset + i64::try_from(header.total_size).unwrap();
         if self.members[LEADER].config.store.flush.disk == FlushDiskType::Sync {
-            acknowledged::check(living.machine.store.flushed().0, end)?;
+            acknowledged::check(running.machine.store.flushed().0, end)?;
         }
-        replicated::check(end, self.needed, &self.held[1..])?;
-        self.promised = self.promised.max(end);
+        replicated::check(end, self.required_followers, &self.durable_ends[1..])?;
+        self.required_end = self.required_end.max(end);
         self.coverage.acknowledged += 1;
         Ok(())
     }
 
-    fn write_file(&mut self, member: usize, life: u64, write: FileWrite) -> Result<(), String> {
-        if !self.lives(member, life) {
+    fn write_file(&mut self, member: usize, incarnation: u64, write: FileWrite) -> Result<(), String> {
+        if !self.is_current_incarnation(member, incarnation) {
             return Ok(());
         }
         let Member { config, node, .. } = &self.members[member];
         let (store, disk) = (&config.store, &self.disks[*node]);
         let path = match write.kind {
-            Kind::Table(file) => store.config_dir().join(file.file_name()),
-            Kind::Epochs => store.epoch_file(),
-            Kind::Slaves => store.slaves_file(),
+            FileKind::Table(file) => store.config_dir().join(file.file_name()),
+            FileKind::Epochs => store.epoch_file(),
+            FileKind::Slaves => store.slaves_file(),
         };
         let before = write.before.map_or(Ok(()), |before| before(disk)).map_err(|error| error.to_string());
         let replace = || disk.replace(&path, &write.content, Some(&path.with_added_extension("bak")));
         let result = before.and_then(|()| replace().map_err(|error| error.to_string()));
         let event = match write.kind {
-            Kind::Table(file) => Event::Persisted { file, result },
-            Kind::Epochs => Event::EpochsSaved { result },
-            Kind::Slaves => Event::SlavesSaved { result },
+            FileKind::Table(file) => Event::Persisted { file, result },
+            FileKind::Epochs => Event::EpochsSaved { result },
+            FileKind::Slaves => Event::SlavesSaved { result },
         };
-        self.hear(member, life, Input::Event(event))
+        self.deliver_input(member, incarnation, Input::Event(event))
     }
 
-    fn check_whole(&self) -> Result<(), String> {
-        self.load.answers.check_none_waits()?;
+    fn check_final_state(&self) -> Result<(), String> {
+        self.load.pending.check_none_pending()?;
         let ends: Option<Vec<i64>> = self
             .members
             .iter()
-            .map(|member| member.life.as_ref().map(|living| living.machine.store.written().0))
+            .map(|member| member.running.as_ref().map(|running| running.machine.store.written().0))
             .collect();
         let ends = ends.ok_or("a broker does not live")?;
         converged::check(ends[LEADER], &ends[1..])?;
-        let joining = |member: &&Member| {
+        let pre_online = |member: &&Member| {
             member
-                .life
+                .running
                 .as_ref()
-                .is_some_and(|living| matches!(living.machine.core.leadership.presence(), Presence::Joining { .. }))
+                .is_some_and(|running| matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. }))
         };
-        converged::check_none_joins(self.members.iter().filter(joining).count())?;
+        converged::check_none_pre_online(self.members.iter().filter(pre_online).count())?;
         for member in 1..self.members.len() {
             let segment = i64::try_from(self.members[LEADER].config.store.commit_log_file_bytes).unwrap();
             for base in (0..ends[LEADER]).step_by(usize::try_from(segment).unwrap()) {
                 let end = (base + segment).min(ends[LEADER]);
-                self.compare(LEADER, member, PhysicalOffset(base), PhysicalOffset(end))?;
+                self.compare_logs(LEADER, member, PhysicalOffset(base), PhysicalOffset(end))?;
             }
         }
         self.check_delayed()?;
-        self.check_numbers()?;
-        let Some(leader) = &self.members[LEADER].life else { return Ok(()) };
-        let first = self.first(LEADER);
-        let is_there = |message: &&Acknowledged| message.physical >= first && !self.damage.hit(message.physical);
-        for message in self.load.acknowledged.iter().filter(is_there) {
-            let record = leader.machine.store.view().record_at(PhysicalOffset(message.physical), Patience::MayBlock);
-            let record = record.ok().flatten().ok_or(format!("the message at {} is gone", message.physical))?;
+        self.check_queue_offsets()?;
+        let Some(leader) = &self.members[LEADER].running else { return Ok(()) };
+        let log_start = self.log_start(LEADER);
+        let must_exist = |message: &&AcknowledgedMessage| message.physical_offset >= log_start && !self.corruption.corrupt_at(message.physical_offset);
+        for message in self.load.acknowledged.iter().filter(must_exist) {
+            let record = leader.machine.store.view().record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking);
+            let record = record.ok().flatten().ok_or(format!("the message at {} is gone", message.physical_offset))?;
             if !record.windows(message.body.len()).any(|window| window == message.body) {
-                return Err(format!("the message at {} has another body", message.physical));
+                return Err(format!("the message at {} has another body", message.physical_offset));
             }
         }
         Ok(())
     }
 
     /// Whoever leads next numbers on where the queues are.
-    fn check_numbers(&self) -> Result<(), String> {
+    fn check_queue_offsets(&self) -> Result<(), String> {
         let ends = |member: usize| {
-            let living = self.members[member].life.as_ref();
-            let ends = living.map(|living| living.machine.store.view().queue_ends().ends).unwrap_or_default();
-            crate::brokers::load::queues(ends)
+            let running = self.members[member].running.as_ref();
+            let ends = running.map(|running| running.machine.store.view().queue_ends().ends).unwrap_or_default();
+            crate::brokers::load::known_queues(ends)
         };
         let leader = ends(LEADER);
-        for (queue, newest) in self.load.numbers.newest() {
-            let (topic, queue) = crate::brokers::load::queue_of(queue);
+        for (queue, newest) in self.load.offsets.highest_offsets() {
+            let (topic, queue) = crate::brokers::load::topic_and_queue(queue);
             let next = leader.get(topic).and_then(|queues| queues.get(&queue)).copied().unwrap_or(0);
             counted::check_next(queue, next, newest)?;
         }
-        let leader = self.damage.comparable(leader);
-        let ends = |member| self.damage.comparable(ends(member));
+        let leader = self.corruption.comparable_ends(leader);
+        let ends = |member| self.corruption.comparable_ends(ends(member));
         (1..self.members.len()).try_for_each(|member| counted::check_follower(member, &leader, &ends(member)))
     }
 }

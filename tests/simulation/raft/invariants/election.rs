@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 pub struct Leaders(BTreeMap<i32, (usize, u64)>);
 
 impl Leaders {
-    pub fn leads(&mut self, term: i32, member: usize, life: u64) -> Result<(), String> {
-        match self.0.insert(term, (member, life)) {
-            Some(before) => Err(format!("term {term} is led by n{member} in life {life}, and by {before:?}")),
+    pub fn record_leader(&mut self, term: i32, member: usize, incarnation: u64) -> Result<(), String> {
+        match self.0.insert(term, (member, incarnation)) {
+            Some(previous) => Err(format!("term {term} is led by n{member} in life {incarnation}, and by {previous:?}")),
             None => Ok(()),
         }
     }
@@ -19,8 +19,8 @@ impl Leaders {
 }
 
 #[test]
-fn a_second_leader_is_noticed() {
+fn second_leader_in_a_term_is_detected() {
     let mut leaders = Leaders::default();
-    assert_eq!((leaders.leads(1, 0, 1), leaders.leads(2, 1, 1)), (Ok(()), Ok(())));
-    assert!(leaders.leads(2, 0, 1).is_err() && leaders.leads(1, 0, 2).is_err());
+    assert_eq!((leaders.record_leader(1, 0, 1), leaders.record_leader(2, 1, 1)), (Ok(()), Ok(())));
+    assert!(leaders.record_leader(2, 0, 1).is_err() && leaders.record_leader(1, 0, 2).is_err());
 }

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use crate::raft::log::Record;
 
 #[derive(Debug, Default)]
-pub struct Seen(HashMap<(i32, i64), u64>);
+pub struct LogMatching(HashMap<(i32, i64), u64>);
 
-impl Seen {
+impl LogMatching {
     /// A record now stands in some log.
-    pub fn stands(&mut self, member: usize, record: &Record) -> Result<(), String> {
-        match self.0.insert((record.term, record.end), record.chain) {
-            Some(chain) if chain != record.chain => {
+    pub fn observe(&mut self, member: usize, record: &Record) -> Result<(), String> {
+        match self.0.insert((record.term, record.end), record.chain_hash) {
+            Some(chain_hash) if chain_hash != record.chain_hash => {
                 Err(format!("n{member} has another log up to {} in term {}", record.end, record.term))
             }
             _ => Ok(()),
@@ -20,9 +20,9 @@ impl Seen {
 }
 
 #[test]
-fn another_past_is_noticed() {
-    let mut seen = Seen::default();
-    let record = |chain| Record { end: 10, term: 1, tag: 1, chain };
-    assert_eq!((seen.stands(0, &record(5)), seen.stands(1, &record(5))), (Ok(()), Ok(())));
-    assert!(seen.stands(1, &record(6)).is_err());
+fn different_log_prefix_is_detected() {
+    let mut matching = LogMatching::default();
+    let record = |chain_hash| Record { end: 10, term: 1, tag: 1, chain_hash };
+    assert_eq!((matching.observe(0, &record(5)), matching.observe(1, &record(5))), (Ok(()), Ok(())));
+    assert!(matching.observe(1, &record(6)).is_err());
 }

@@ -9,7 +9,7 @@ use mqcontainer::raft::{MemberId, Membership, MembershipId};
 pub struct Memberships {
     by_id: BTreeMap<MembershipId, Membership>,
     /// The newest that its leader has left for the next: a majority had it on disk in that term.
-    left: MembershipId,
+    newest_superseded: MembershipId,
 }
 
 /// Majorities of the two overlap whenever one voter at most is added or removed (Raft thesis 4.1).
@@ -19,7 +19,7 @@ fn is_one_step(one: &BTreeSet<MemberId>, other: &BTreeSet<MemberId>) -> bool {
 
 impl Memberships {
     /// A member has it on disk.
-    pub fn saved(&mut self, membership: &Membership) -> Result<(), String> {
+    pub fn record_saved(&mut self, membership: &Membership) -> Result<(), String> {
         let id = membership.id;
         if let Some(known) = self.by_id.get(&id) {
             return match known == membership {
@@ -27,21 +27,21 @@ impl Memberships {
                 false => Err(format!("{id:?} is {known:?} and {membership:?}")),
             };
         }
-        let before = MembershipId { version: id.version.saturating_sub(1), ..id };
-        if let Some(known) = self.by_id.get(&before) {
+        let previous = MembershipId { version: id.version.saturating_sub(1), ..id };
+        if let Some(known) = self.by_id.get(&previous) {
             if !is_one_step(&known.voters, &membership.voters) {
                 return Err(format!("{membership:?} is more than a step from {known:?}"));
             }
-            self.left = self.left.max(before);
+            self.newest_superseded = self.newest_superseded.max(previous);
         }
         self.by_id.insert(id, membership.clone());
         Ok(())
     }
 
     /// A member is elected among these.
-    pub fn elected(&self, member: usize, membership: &Membership) -> Result<(), String> {
-        if membership.id < self.left {
-            return Err(format!("n{member} is elected among {membership:?}, and a majority had {:?}", self.left));
+    pub fn check_elected(&self, member: usize, membership: &Membership) -> Result<(), String> {
+        if membership.id < self.newest_superseded {
+            return Err(format!("n{member} is elected among {membership:?}, and a majority had {:?}", self.newest_superseded));
         }
         match membership.voters.iter().any(|voter| crate::raft::member::index(*voter) == member) {
             true => Ok(()),
@@ -51,21 +51,21 @@ impl Memberships {
 }
 
 #[test]
-fn steps_that_are_too_long_and_elections_among_old_members_are_noticed() {
+fn multi_voter_changes_and_stale_membership_elections_are_detected() {
     use mqcontainer::raft::Term;
-    let of = |version, voters: &[u32]| {
-        let mut membership = Membership::first(voters.iter().copied().map(MemberId));
+    let membership_at = |version, voters: &[u32]| {
+        let mut membership = Membership::initial(voters.iter().copied().map(MemberId));
         membership.id = MembershipId { term: Term(1), version };
         membership
     };
-    let mut seen = Memberships::default();
-    assert_eq!((seen.saved(&of(1, &[0, 1, 2])), seen.saved(&of(2, &[0, 1, 2, 3]))), (Ok(()), Ok(())));
-    assert!(seen.saved(&of(2, &[0, 1])).is_err());
-    assert!(seen.saved(&of(3, &[0, 1, 2, 3, 4, 5])).is_err());
-    assert!(seen.saved(&of(3, &[0, 1, 2, 4])).is_err());
-    assert_eq!(seen.elected(2, &of(1, &[0, 1, 2])), Ok(()));
-    assert_eq!(seen.saved(&of(3, &[0, 1, 3])), Ok(()));
-    assert!(seen.elected(0, &of(1, &[0, 1, 2])).is_err());
-    assert!(seen.elected(4, &of(2, &[0, 1, 2, 3])).is_err());
-    assert_eq!(seen.elected(3, &of(2, &[0, 1, 2, 3])), Ok(()));
+    let mut memberships = Memberships::default();
+    assert_eq!((memberships.record_saved(&membership_at(1, &[0, 1, 2])), memberships.record_saved(&membership_at(2, &[0, 1, 2, 3]))), (Ok(()), Ok(())));
+    assert!(memberships.record_saved(&membership_at(2, &[0, 1])).is_err());
+    assert!(memberships.record_saved(&membership_at(3, &[0, 1, 2, 3, 4, 5])).is_err());
+    assert!(memberships.record_saved(&membership_at(3, &[0, 1, 2, 4])).is_err());
+    assert_eq!(memberships.check_elected(2, &membership_at(1, &[0, 1, 2])), Ok(()));
+    assert_eq!(memberships.record_saved(&membership_at(3, &[0, 1, 3])), Ok(()));
+    assert!(memberships.check_elected(0, &membership_at(1, &[0, 1, 2])).is_err());
+    assert!(memberships.check_elected(4, &membership_at(2, &[0, 1, 2, 3])).is_err());
+    assert_eq!(memberships.check_elected(3, &membership_at(2, &[0, 1, 2, 3])), Ok(()));
 }

@@ -3,8 +3,8 @@
 use mqcontainer::raft::HardState;
 
 pub fn check_disk(member: usize, before: &HardState, after: &HardState) -> Result<(), String> {
-    let vote_moves = before.term == after.term && before.voted_for.is_some() && before.voted_for != after.voted_for;
-    match after.term < before.term || after.membership.id < before.membership.id || vote_moves {
+    let vote_changed = before.term == after.term && before.voted_for.is_some() && before.voted_for != after.voted_for;
+    match after.term < before.term || after.membership.id < before.membership.id || vote_changed {
         true => Err(format!("n{member} goes back from {before:?} to {after:?}")),
         false => Ok(()),
     }
@@ -18,17 +18,17 @@ pub fn check_committed(member: usize, before: i64, after: i64) -> Result<(), Str
 }
 
 #[test]
-fn a_step_back_is_noticed() {
+fn regression_is_detected() {
     use mqcontainer::raft::{MemberId, Term};
-    let hard = |term, voted: Option<u32>| HardState {
+    let hard_state = |term, voted: Option<u32>| HardState {
         term: Term(term),
         voted_for: voted.map(MemberId),
         ..HardState::default()
     };
-    assert_eq!(check_disk(0, &hard(3, None), &hard(3, Some(1))), Ok(()));
-    assert_eq!(check_disk(0, &hard(3, Some(1)), &hard(4, None)), Ok(()));
-    assert!(check_disk(0, &hard(3, Some(1)), &hard(3, None)).is_err());
-    assert!(check_disk(0, &hard(3, None), &hard(2, None)).is_err());
+    assert_eq!(check_disk(0, &hard_state(3, None), &hard_state(3, Some(1))), Ok(()));
+    assert_eq!(check_disk(0, &hard_state(3, Some(1)), &hard_state(4, None)), Ok(()));
+    assert!(check_disk(0, &hard_state(3, Some(1)), &hard_state(3, None)).is_err());
+    assert!(check_disk(0, &hard_state(3, None), &hard_state(2, None)).is_err());
     assert_eq!(check_committed(0, 10, 11), Ok(()));
     assert!(check_committed(0, 10, 10).is_err());
 }

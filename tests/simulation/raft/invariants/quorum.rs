@@ -13,8 +13,8 @@ pub fn check<'a>(
         return Err(format!("the leader of term {term} commits up to {}, of term {}", last.end, last.term));
     }
     let holds = |member: &MemberId| {
-        let (log, safe) = log_of(*member);
-        safe >= last.end && log.record_at(last.end).is_some_and(|record| record.chain == last.chain)
+        let (log, durable) = log_of(*member);
+        durable >= last.end && log.record_at(last.end).is_some_and(|record| record.chain_hash == last.chain_hash)
     };
     let holders: std::collections::BTreeSet<MemberId> = membership.voters.iter().copied().filter(holds).collect();
     match membership.is_quorum(&holders) {
@@ -27,14 +27,14 @@ pub fn check<'a>(
 }
 
 #[test]
-fn too_few_and_too_old_are_noticed() {
+fn commit_without_quorum_or_of_an_old_term_is_detected() {
     let mut log = Log::default();
     let last = log.append(2, 7, 10);
     let empty = Log::default();
-    let members = Membership::first([MemberId(0), MemberId(1), MemberId(2)]);
-    let held_by = |count: u32, safe| {
+    let members = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
+    let held_by = |count: u32, durable| {
         let (log, empty) = (&log, &empty);
-        check((2, &members), &last, move |member| if member.0 < count { (log, safe) } else { (empty, 0) })
+        check((2, &members), &last, move |member| if member.0 < count { (log, durable) } else { (empty, 0) })
     };
     assert_eq!(held_by(2, 10), Ok(()));
     assert!(held_by(1, 10).is_err() && held_by(2, 9).is_err());

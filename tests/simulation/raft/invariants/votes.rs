@@ -11,10 +11,10 @@ impl Votes {
         self.0.retain(|(known, _), _| *known != voter);
     }
 
-    pub fn votes(&mut self, voter: usize, term: i32, candidate: usize) -> Result<(), String> {
+    pub fn record_vote(&mut self, voter: usize, term: i32, candidate: usize) -> Result<(), String> {
         match self.0.insert((voter, term), candidate) {
-            Some(before) if before != candidate => {
-                Err(format!("n{voter} votes for n{candidate} in term {term}, and has voted for n{before}"))
+            Some(previous) if previous != candidate => {
+                Err(format!("n{voter} votes for n{candidate} in term {term}, and has voted for n{previous}"))
             }
             _ => Ok(()),
         }
@@ -22,8 +22,8 @@ impl Votes {
 }
 
 #[test]
-fn a_second_vote_is_noticed() {
+fn second_vote_in_a_term_is_detected() {
     let mut votes = Votes::default();
-    assert_eq!((votes.votes(0, 3, 1), votes.votes(0, 3, 1), votes.votes(0, 4, 2)), (Ok(()), Ok(()), Ok(())));
-    assert!(votes.votes(0, 3, 2).is_err());
+    assert_eq!((votes.record_vote(0, 3, 1), votes.record_vote(0, 3, 1), votes.record_vote(0, 4, 2)), (Ok(()), Ok(()), Ok(())));
+    assert!(votes.record_vote(0, 3, 2).is_err());
 }

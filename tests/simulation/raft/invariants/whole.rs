@@ -4,15 +4,15 @@ use mqcontainer::raft::MembershipId;
 
 /// What a member of the group has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct MemberStatus {
     pub term: i32,
-    pub chain: u64,
+    pub chain_hash: u64,
     pub end: i64,
     pub committed: i64,
     pub membership: MembershipId,
 }
 
-pub fn check(leader: Option<Standing>, members: &[Standing]) -> Result<(), String> {
+pub fn check(leader: Option<MemberStatus>, members: &[MemberStatus]) -> Result<(), String> {
     let Some(leader) = leader else { return Err("nobody takes writes".to_owned()) };
     if leader.committed != leader.end {
         return Err(format!("the leader's log is not committed to its end: {leader:?}"));
@@ -24,10 +24,10 @@ pub fn check(leader: Option<Standing>, members: &[Standing]) -> Result<(), Strin
 }
 
 #[test]
-fn a_group_that_is_not_whole_is_noticed() {
-    let standing = Standing { term: 1, chain: 7, end: 10, committed: 10, membership: MembershipId::default() };
-    assert_eq!(check(Some(standing), &[standing]), Ok(()));
-    assert!(check(None, &[standing]).is_err());
-    assert!(check(Some(Standing { committed: 9, ..standing }), &[]).is_err());
-    assert!(check(Some(standing), &[Standing { chain: 8, ..standing }]).is_err());
+fn unconverged_group_is_detected() {
+    let status = MemberStatus { term: 1, chain_hash: 7, end: 10, committed: 10, membership: MembershipId::default() };
+    assert_eq!(check(Some(status), &[status]), Ok(()));
+    assert!(check(None, &[status]).is_err());
+    assert!(check(Some(MemberStatus { committed: 9, ..status }), &[]).is_err());
+    assert!(check(Some(status), &[MemberStatus { chain_hash: 8, ..status }]).is_err());
 }

@@ -1,294 +1,294 @@
 //! Writes, operators, faults, and their end.
 
-use mqcontainer::raft::{Doubt, Event, HardState, MemberChange};
+use mqcontainer::raft::{SuspectedLogLoss, Event, HardState, MemberChange};
 
-use super::{HEALING, Happening, OPTIONS, SECOND, World};
+use super::{CONVERGENCE_TIMEOUT, SimEvent, OPTIONS, SECOND, World};
 use crate::raft::bugs::Bug;
 use crate::raft::invariants::lease;
 use crate::raft::log::Log;
-use crate::raft::member::{Life, Told, id, index};
+use crate::raft::member::{Process, AssignedRole, id, index};
 
 impl World {
     pub(super) fn start(&mut self, member: usize) -> Result<(), String> {
-        if self.machines[member].life.is_some() {
+        if self.machines[member].process.is_some() {
             return Ok(());
         }
-        let seed = self.faults.next();
+        let seed = self.fault_rng.next();
         let machine = &mut self.machines[member];
         match self.bug {
-            Some(Bug::ForgetVote) => machine.hard.voted_for = None,
-            Some(Bug::ForgetDoubt) => machine.hard.doubt = None,
-            Some(Bug::ForgetMembers) => machine.hard.membership = machine.first.membership.clone(),
+            Some(Bug::ForgetVote) => machine.hard_state.voted_for = None,
+            Some(Bug::ForgetDoubt) => machine.hard_state.suspected_log_loss = None,
+            Some(Bug::ForgetMembers) => machine.hard_state.membership = machine.initial_hard_state.membership.clone(),
             _ => {}
         }
         machine.start(member, OPTIONS, self.now, seed);
-        self.tell(|| format!("n{member} starts with {:?}", self.machines[member].hard));
+        self.trace(|| format!("n{member} starts with {:?}", self.machines[member].hard_state));
         self.wake(member)
     }
 
     /// Everybody who may takes a write now and then.
     pub(super) fn write(&mut self) -> Result<(), String> {
-        let pause = self.producers.between(self.write_pause / 10, self.write_pause);
-        self.happens(pause, Happening::Write);
-        let heals_for = self.now - self.healing_since.unwrap_or(self.now);
-        if heals_for > HEALING / 20 {
+        let pause = self.producer_rng.between(self.write_pause / 10, self.write_pause);
+        self.schedule(pause, SimEvent::Write);
+        let healed_for = self.now - self.healed_at.unwrap_or(self.now);
+        if healed_for > CONVERGENCE_TIMEOUT / 20 {
             return Ok(());
         }
-        let writer = self.producers.below(self.machines.len());
-        let may = |member: &usize| {
+        let writer = self.producer_rng.below(self.machines.len());
+        let may_write = |member: &usize| {
             let machine = &self.machines[*member];
-            machine.life.as_ref().is_some_and(|life| match (self.bug, life.told) {
-                (Some(Bug::IgnoreLease), Told::Lead { .. }) => life.raft.role() == mqcontainer::raft::Role::Leader,
-                _ => life.raft.may_accept_writes(machine.local(self.now)),
+            machine.process.as_ref().is_some_and(|process| match (self.bug, process.role) {
+                (Some(Bug::IgnoreLease), AssignedRole::Lead { .. }) => process.raft.role() == mqcontainer::raft::Role::Leader,
+                _ => process.raft.may_accept_writes(machine.local_time(self.now)),
             })
         };
-        let Some(living) = self.living(writer).filter(|living| living.stopped_until <= self.now) else { return Ok(()) };
-        let Told::Lead { term } = living.told else { return Ok(()) };
+        let Some(running) = self.running_process(writer).filter(|running| running.stopped_until <= self.now) else { return Ok(()) };
+        let AssignedRole::Lead { term } = running.role else { return Ok(()) };
         let is_opened = self.machines[writer].log.epochs.newest().is_some_and(|epoch| epoch.number == term);
-        if living.broken || !may(&writer) || !is_opened {
+        if running.disk_failed || !may_write(&writer) || !is_opened {
             return Ok(());
         }
         // One that is stopped takes nothing; when it runs again its lease is over, or it is the only one.
-        let runs = |member: &usize| self.living(*member).is_some_and(|life| life.stopped_until <= self.now);
-        let all: Vec<usize> = (0..self.machines.len()).filter(|member| runs(member) && may(member)).collect();
-        lease::check(writer, &all)?;
-        self.coverage.met("writes taken");
-        let length = self.producers.between(1, 9);
+        let is_running = |member: &usize| self.running_process(*member).is_some_and(|process| process.stopped_until <= self.now);
+        let lease_holders: Vec<usize> = (0..self.machines.len()).filter(|member| is_running(member) && may_write(member)).collect();
+        lease::check(writer, &lease_holders)?;
+        self.coverage.hit("writes taken");
+        let length = self.producer_rng.between(1, 9);
         self.append(writer, term, length)?;
-        match self.syncs {
+        match self.sync_flush {
             true => self.turn(writer, None),
-            false => self.tell_durable(writer),
+            false => self.report_durable(writer),
         }
     }
 
     /// Somebody changes the members or the leader.
-    pub(super) fn operate(&mut self) -> Result<(), String> {
-        let pause = self.faults.between(self.operate_pause / 10, self.operate_pause);
-        if self.healing_since.is_some() {
+    pub(super) fn run_operator_action(&mut self) -> Result<(), String> {
+        let pause = self.fault_rng.between(self.operator_pause / 10, self.operator_pause);
+        if self.healed_at.is_some() {
             return Ok(());
         }
-        self.happens(pause, Happening::Operate);
+        self.schedule(pause, SimEvent::OperatorAction);
         let leaders = (0..self.machines.len())
-            .filter(|member| self.living(*member).is_some_and(|life| matches!(life.told, Told::Lead { .. })));
+            .filter(|member| self.running_process(*member).is_some_and(|process| matches!(process.role, AssignedRole::Lead { .. })));
         let Some(leader) = leaders.max() else { return Ok(()) };
-        let other = id(self.faults.below(self.machines.len()));
-        let local = self.machines[leader].local(self.now);
-        let Some(life) = self.living(leader) else { return Ok(()) };
-        if life.stopped_until > self.now {
+        let other = id(self.fault_rng.below(self.machines.len()));
+        let local_time = self.machines[leader].local_time(self.now);
+        let Some(process) = self.running_process(leader) else { return Ok(()) };
+        if process.stopped_until > self.now {
             return Ok(());
         }
-        let (voters, learners) = (&life.raft.membership().voters, &life.raft.membership().learners);
-        let (votes, learns) = (voters.contains(&other), learners.contains(&other));
-        if self.faults.permille(300) {
-            if self.living(leader).is_some_and(|life| life.raft.may_transfer(local, other).is_ok()) {
-                self.coverage.met("transfers begun");
+        let (voters, learners) = (&process.raft.membership().voters, &process.raft.membership().learners);
+        let (is_voter, is_learner) = (voters.contains(&other), learners.contains(&other));
+        if self.fault_rng.permille(300) {
+            if self.running_process(leader).is_some_and(|process| process.raft.check_transfer(local_time, other).is_ok()) {
+                self.coverage.hit("transfers begun");
             }
-            return self.event(leader, Event::Transfer { to: other });
+            return self.handle_event(leader, Event::Transfer { to: other });
         }
-        if self.empties {
+        if self.wipes_disks {
             return Ok(());
         }
-        let change = match (votes, learns) {
-            (true, _) if self.faults.permille(500) => MemberChange::RemoveVoter(other),
-            (false, true) if self.faults.permille(700) => MemberChange::AddVoter(other),
+        let change = match (is_voter, is_learner) {
+            (true, _) if self.fault_rng.permille(500) => MemberChange::RemoveVoter(other),
+            (false, true) if self.fault_rng.permille(700) => MemberChange::AddVoter(other),
             (false, true) => MemberChange::RemoveLearner(other),
-            (false, false) if self.faults.permille(700) => MemberChange::AddLearner(other),
+            (false, false) if self.fault_rng.permille(700) => MemberChange::AddLearner(other),
             (false, false) => MemberChange::AddVoter(other),
             _ => return Ok(()),
         };
-        let Some(life) = self.living(leader) else { return Ok(()) };
-        match life.raft.may_change(change) {
+        let Some(process) = self.running_process(leader) else { return Ok(()) };
+        match process.raft.check_change(change) {
             Ok(_) if change == MemberChange::RemoveVoter(id(leader)) => {
-                self.coverage.met("leaders that removed themselves");
+                self.coverage.hit("leaders that removed themselves");
             }
-            Ok(_) if learns && matches!(change, MemberChange::AddVoter(_)) => self.coverage.met("learners made voters"),
-            Ok(_) => self.coverage.met("changes begun"),
-            Err(_) => self.coverage.met("changes refused"),
+            Ok(_) if is_learner && matches!(change, MemberChange::AddVoter(_)) => self.coverage.hit("learners made voters"),
+            Ok(_) => self.coverage.hit("changes begun"),
+            Err(_) => self.coverage.hit("changes refused"),
         }
-        self.event(leader, Event::Change { change })
+        self.handle_event(leader, Event::Change { change })
     }
 
-    pub(super) fn fault(&mut self) -> Result<(), String> {
-        if self.healing_since.is_some() {
+    pub(super) fn inject_fault(&mut self) -> Result<(), String> {
+        if self.healed_at.is_some() {
             return Ok(());
         }
-        let pause = match self.faults.permille(300) {
-            true => self.faults.between(500, 20_000),
-            false => self.faults.between(self.fault_pause / 10, self.fault_pause),
+        let pause = match self.fault_rng.permille(300) {
+            true => self.fault_rng.between(500, 20_000),
+            false => self.fault_rng.between(self.fault_pause / 10, self.fault_pause),
         };
-        self.happens(pause, Happening::Fault);
+        self.schedule(pause, SimEvent::Fault);
         let count = self.machines.len();
-        let (mut one, other) = (self.faults.below(count), self.faults.below(count));
-        if self.faults.permille(400) {
+        let (mut target, other) = (self.fault_rng.below(count), self.fault_rng.below(count));
+        if self.fault_rng.permille(400) {
             // Where it hurts most.
-            let leads = |life: &Life| matches!(life.told, Told::Lead { .. });
-            one = (0..count).find(|member| self.living(*member).is_some_and(leads)).unwrap_or(one);
+            let is_leader = |process: &Process| matches!(process.role, AssignedRole::Lead { .. });
+            target = (0..count).find(|member| self.running_process(*member).is_some_and(is_leader)).unwrap_or(target);
         }
-        let kind = self.faults.below(self.fault_kinds.len());
+        let kind = self.fault_rng.below(self.fault_kinds.len());
         match self.fault_kinds[kind] {
-            0..=2 => self.crash(one, false),
-            3 | 4 => self.lose_power(one),
+            0..=2 => self.crash(target, false),
+            3 | 4 => self.lose_power(target),
             5 => {
-                self.network.cut(one, other);
-                self.coverage.met("ways cut");
+                self.network.cut(target, other);
+                self.coverage.hit("ways cut");
                 Ok(())
             }
             6 => {
-                for other in (0..count).filter(|other| *other != one) {
-                    self.network.cut(one, other);
-                    self.network.cut(other, one);
+                for other in (0..count).filter(|other| *other != target) {
+                    self.network.cut(target, other);
+                    self.network.cut(other, target);
                 }
-                self.coverage.met("ways cut");
-                self.suspect(one)
+                self.coverage.hit("ways cut");
+                self.inject_false_exit(target)
             }
             7 | 8 => {
-                self.network.mend();
+                self.network.restore_links();
                 Ok(())
             }
             9 => {
-                let until = self.now + self.faults.between(10_000, SECOND);
-                if let Some(life) = &mut self.machines[one].life {
-                    life.stopped_until = until;
-                    self.coverage.met("processes stopped");
-                    self.tell(|| format!("n{one} stops until {until}"));
+                let until = self.now + self.fault_rng.between(10_000, SECOND);
+                if let Some(process) = &mut self.machines[target].process {
+                    process.stopped_until = until;
+                    self.coverage.hit("processes stopped");
+                    self.trace(|| format!("n{target} stops until {until}"));
                 }
-                self.suspect(one)
+                self.inject_false_exit(target)
             }
-            _ => self.break_disk(one),
+            _ => self.break_disk(target),
         }
     }
 
     fn break_disk(&mut self, member: usize) -> Result<(), String> {
-        let Some(life) = self.machines[member].life.as_mut().filter(|life| !life.broken) else { return Ok(()) };
-        if life.stopped_until > self.now {
+        let Some(process) = self.machines[member].process.as_mut().filter(|process| !process.disk_failed) else { return Ok(()) };
+        if process.stopped_until > self.now {
             return Ok(());
         }
-        life.broken = true;
-        self.coverage.met("broken disks");
-        self.event(member, Event::Broken { reason: "the world says so".to_owned() })
+        process.disk_failed = true;
+        self.coverage.hit("broken disks");
+        self.handle_event(member, Event::DiskFailed { reason: "the world says so".to_owned() })
     }
 
     /// With its power a machine loses what it had not synced; with ASYNC_FLUSH it has acknowledged some of that. A disk may be replaced by an empty one.
     /// Both happen to a minority at a time: what a majority has lost nobody can bring back.
     fn lose_power(&mut self, member: usize) -> Result<(), String> {
         // One that never heard of the group's leader cannot tell an emptied member from a new one.
-        let all_know = self
+        let all_have_seen_a_leader = self
             .machines
             .iter()
-            .all(|machine| machine.hard.membership.voters.is_empty() || machine.hard.membership.id.term.0 > 0);
-        let (keeps, empties) = (self.syncs, self.empties && self.losses.permille(300) && all_know);
-        if (keeps && !empties) || self.living(member).is_none() {
-            return self.crash(member, keeps);
+            .all(|machine| machine.hard_state.membership.voters.is_empty() || machine.hard_state.membership.id.term.0 > 0);
+        let (keeps_acknowledged, wipes_disk) = (self.sync_flush, self.wipes_disks && self.loss_rng.permille(300) && all_have_seen_a_leader);
+        if (keeps_acknowledged && !wipes_disk) || self.running_process(member).is_none() {
+            return self.crash(member, keeps_acknowledged);
         }
-        if !self.may_lose(member) {
+        if !self.may_lose_data(member) {
             return self.crash(member, false);
         }
         self.crash(member, false)?;
-        let (luck, machine) = (&mut self.losses, &mut self.machines[member]);
-        match empties {
+        let (rng, machine) = (&mut self.loss_rng, &mut self.machines[member]);
+        match wipes_disk {
             true => {
-                machine.forget(Doubt::Anything, |log| *log = Log::default());
-                machine.hard = HardState { doubt: Some(Doubt::Anything), ..machine.first.clone() };
+                machine.lose_acknowledged(SuspectedLogLoss::Unknown, |log| *log = Log::default());
+                machine.hard_state = HardState { suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..machine.initial_hard_state.clone() };
                 self.votes.forget(member);
-                self.coverage.met("disks replaced by empty ones");
+                self.coverage.hit("disks replaced by empty ones");
             }
             false => {
-                machine.forget(Doubt::Tail, |log| log.lose(|count| luck.below(count)));
-                self.coverage.met("acknowledged records lost with the power");
+                machine.lose_acknowledged(SuspectedLogLoss::Tail, |log| log.lose_unsynced(|count| rng.below(count)));
+                self.coverage.hit("acknowledged records lost with the power");
             }
         }
-        self.tell(|| format!("n{member} has {} bytes left", self.machines[member].log.end()));
+        self.trace(|| format!("n{member} has {} bytes left", self.machines[member].log.end()));
         Ok(())
     }
 
     /// Whether a majority of every membership that somebody has would still lack nothing.
-    fn may_lose(&self, one: usize) -> bool {
-        let lacks = |member: usize| member == one || self.machines[member].hard.doubt.is_some();
+    fn may_lose_data(&self, target: usize) -> bool {
+        let lacks_data = |member: usize| member == target || self.machines[member].hard_state.suspected_log_loss.is_some();
         self.machines.iter().all(|machine| {
-            let voters = &machine.hard.membership.voters;
-            voters.iter().filter(|voter| lacks(index(**voter))).count() * 2 < voters.len().max(1)
+            let voters = &machine.hard_state.membership.voters;
+            voters.iter().filter(|voter| lacks_data(index(**voter))).count() * 2 < voters.len().max(1)
         })
     }
 
     /// A process ends, with its page cache or without.
-    fn crash(&mut self, member: usize, power: bool) -> Result<(), String> {
-        let Some(life) = self.machines[member].life.take() else { return Ok(()) };
-        self.tell(|| format!("n{member} dies{}", if power { " with the power" } else { "" }));
-        if let Some(hard) = life.saving {
-            self.coverage.met("lives that ended while saving");
-            if self.disks.permille(500) {
-                self.keep(member, hard)?;
+    fn crash(&mut self, member: usize, power_loss: bool) -> Result<(), String> {
+        let Some(process) = self.machines[member].process.take() else { return Ok(()) };
+        self.trace(|| format!("n{member} dies{}", if power_loss { " with the power" } else { "" }));
+        if let Some(hard_state) = process.pending_save {
+            self.coverage.hit("lives that ended while saving");
+            if self.disk_rng.permille(500) {
+                self.persist(member, hard_state)?;
             }
         }
         self.network.streams.retain(|_, stream| stream.follower != member && stream.leader != member);
-        let (luck, log) = (&mut self.disks, &mut self.machines[member].log);
-        if power {
+        let (rng, log) = (&mut self.disk_rng, &mut self.machines[member].log);
+        if power_loss {
             let before = log.records.len();
-            log.lose(|count| luck.below(count));
+            log.lose_unsynced(|count| rng.below(count));
             let lost = before - log.records.len();
-            self.coverage.met("losses of power");
-            self.coverage.met_times("records lost with the power", u64::try_from(lost).unwrap());
+            self.coverage.hit("losses of power");
+            self.coverage.hit_times("records lost with the power", u64::try_from(lost).unwrap());
         } else {
             log.recover();
-            self.coverage.met("crashes of processes");
+            self.coverage.hit("crashes of processes");
         }
-        let pause = match self.faults.permille(700) {
-            true => self.faults.between(1_000, 200_000),
-            false => self.faults.between(200_000, 2 * SECOND),
+        let pause = match self.fault_rng.permille(700) {
+            true => self.fault_rng.between(1_000, 200_000),
+            false => self.fault_rng.between(200_000, 2 * SECOND),
         };
-        self.happens(pause, Happening::Start { member });
-        if !power && self.faults.permille(500) {
-            self.tell_gone(member, life.number);
+        self.schedule(pause, SimEvent::Start { member });
+        if !power_loss && self.fault_rng.permille(500) {
+            self.notify_process_exit(member, process.incarnation);
         }
         Ok(())
     }
 
     /// The kernel of the machine refuses new connections: the others know that the process is gone.
-    fn tell_gone(&mut self, of: usize, of_life: u64) {
-        for member in (0..self.machines.len()).filter(|member| *member != of) {
-            let is_cut = self.network.is_cut(of, member) || self.network.is_cut(member, of);
+    fn notify_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
+        for member in (0..self.machines.len()).filter(|member| *member != exited) {
+            let is_cut = self.network.is_cut(exited, member) || self.network.is_cut(member, exited);
             // A refusal needs a way there and back; silence needs none.
-            let notices = !is_cut || self.bug == Some(Bug::BuryTheLiving);
-            let Some(life) = self.living(member).map(|life| life.number).filter(|_| notices) else { continue };
-            let delay = self.faults.between(300, 5_000);
-            self.happens(delay, Happening::Gone { member, life, of, of_life });
+            let detects_exit = !is_cut || self.bug == Some(Bug::BuryTheLiving);
+            let Some(incarnation) = self.running_process(member).map(|incarnation| incarnation.incarnation).filter(|_| detects_exit) else { continue };
+            let delay = self.fault_rng.between(300, 5_000);
+            self.schedule(delay, SimEvent::ProcessExited { member, incarnation, subject: exited, exited_incarnation });
         }
     }
 
-    fn suspect(&mut self, of: usize) -> Result<(), String> {
+    fn inject_false_exit(&mut self, exited: usize) -> Result<(), String> {
         if self.bug == Some(Bug::BuryTheLiving)
-            && let Some(life) = self.living(of).map(|life| life.number)
+            && let Some(incarnation) = self.running_process(exited).map(|incarnation| incarnation.incarnation)
         {
-            self.tell_gone(of, life);
+            self.notify_process_exit(exited, incarnation);
         }
         Ok(())
     }
 
-    pub(super) fn gone(&mut self, member: usize, of: usize, of_life: u64) -> Result<(), String> {
+    pub(super) fn on_process_exit(&mut self, member: usize, exited: usize, exited_incarnation: u64) -> Result<(), String> {
         // In order with its messages: of a later life nothing has been heard.
-        let is_new = self.machines[of].lives != of_life;
-        if is_new {
+        let has_restarted = self.machines[exited].incarnations != exited_incarnation;
+        if has_restarted {
             return Ok(());
         }
-        self.coverage.met("ends of a process told");
-        self.event(member, Event::Gone { member: id(of) })
+        self.coverage.hit("ends of a process told");
+        self.handle_event(member, Event::ProcessEnded { member: id(exited) })
     }
 
     /// From now on nothing fails.
     pub(super) fn heal(&mut self) -> Result<(), String> {
-        self.tell(|| "everything heals".to_owned());
-        self.healing_since = Some(self.now);
+        self.trace(|| "everything heals".to_owned());
+        self.healed_at = Some(self.now);
         self.network.heal();
         for member in 0..self.machines.len() {
-            if self.living(member).is_some_and(|life| life.broken) {
+            if self.running_process(member).is_some_and(|process| process.disk_failed) {
                 self.crash(member, false)?;
             }
-            if let Some(life) = &mut self.machines[member].life {
-                life.stopped_until = life.stopped_until.min(self.now);
+            if let Some(process) = &mut self.machines[member].process {
+                process.stopped_until = process.stopped_until.min(self.now);
             }
-            self.happens(1_000, Happening::Start { member });
+            self.schedule(1_000, SimEvent::Start { member });
         }
-        self.happens(500_000, Happening::Check);
+        self.schedule(500_000, SimEvent::CheckConvergence);
         Ok(())
     }
 }

@@ -15,33 +15,33 @@ use mqcontainer::raft::{Action, Event, HardState, Membership, Message, Options, 
 
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
-use crate::raft::invariants::committed::Ledger;
+use crate::raft::invariants::committed::CommittedLog;
 use crate::raft::invariants::election::Leaders;
-use crate::raft::invariants::matching::Seen;
+use crate::raft::invariants::matching::LogMatching;
 use crate::raft::invariants::members::Memberships;
 use crate::raft::invariants::votes::Votes;
 use crate::raft::invariants::whole;
 use crate::raft::log::Log;
-use crate::raft::member::{Life, Machine, id};
-use crate::raft::network::{Network, StreamId, Word};
+use crate::raft::member::{Process, Machine, id};
+use crate::raft::network::{Network, StreamId, StreamMessage};
 use crate::support::chance::Chance;
 
 /// Microseconds of a second.
 const SECOND: i64 = 1_000_000;
 /// Microseconds in which a healed group must be whole.
-const HEALING: i64 = 20 * SECOND;
+const CONVERGENCE_TIMEOUT: i64 = 20 * SECOND;
 /// Happenings of a run; an ordinary one has some thousand.
-const HAPPENINGS_MAX: u64 = 300_000;
+const SIM_EVENTS_MAX: u64 = 300_000;
 /// Shorter than those of the product, so that a simulated second sees more elections.
 const OPTIONS: Options =
     Options { heartbeat_millis: 40, election_min_millis: 200, election_max_millis: 400, transfer_millis: 150 };
 
 /// Something that will happen. What belongs to a life does not when that life has ended.
 #[derive(Clone, Debug)]
-enum Happening {
+enum SimEvent {
     Wake {
         member: usize,
-        life: u64,
+        incarnation: u64,
     },
     Deliver {
         from: usize,
@@ -51,60 +51,60 @@ enum Happening {
     /// A save has ended: whether it reached the disk, and whether it says so.
     Saved {
         member: usize,
-        life: u64,
-        hard: HardState,
-        is_kept: bool,
-        is_told: bool,
+        incarnation: u64,
+        hard_state: HardState,
+        is_persisted: bool,
+        is_reported: bool,
     },
     /// A leader's marker is appended.
-    Mark {
+    AppendMarker {
         member: usize,
-        life: u64,
+        incarnation: u64,
         term: i32,
     },
     Synced {
         member: usize,
-        life: u64,
+        incarnation: u64,
         end: i64,
-        cuts: u64,
+        truncations: u64,
     },
-    Tend {
+    CheckLink {
         member: usize,
-        life: u64,
+        incarnation: u64,
     },
-    Pass {
-        stream: StreamId,
+    StreamDelivery {
+        rng_stream: StreamId,
         to_leader: bool,
-        word: Word,
+        stream_message: StreamMessage,
         from: (usize, u64, i32),
         to: (usize, u64),
     },
-    Gone {
+    ProcessExited {
         member: usize,
-        life: u64,
-        of: usize,
-        of_life: u64,
+        incarnation: u64,
+        subject: usize,
+        exited_incarnation: u64,
     },
     Start {
         member: usize,
     },
     Write,
-    Operate,
+    OperatorAction,
     Fault,
     Heal,
-    Check,
+    CheckConvergence,
 }
 
-impl Happening {
+impl SimEvent {
     /// Whose process must run for it.
-    fn of(&self) -> Option<(usize, Option<u64>)> {
+    fn subject(&self) -> Option<(usize, Option<u64>)> {
         match *self {
-            Happening::Wake { member, life }
-            | Happening::Mark { member, life, .. }
-            | Happening::Tend { member, life }
-            | Happening::Gone { member, life, .. } => Some((member, Some(life))),
-            Happening::Deliver { to, .. } => Some((to, None)),
-            Happening::Pass { to: (member, life), .. } => Some((member, Some(life))),
+            SimEvent::Wake { member, incarnation }
+            | SimEvent::AppendMarker { member, incarnation, .. }
+            | SimEvent::CheckLink { member, incarnation }
+            | SimEvent::ProcessExited { member, incarnation, .. } => Some((member, Some(incarnation))),
+            SimEvent::Deliver { to, .. } => Some((to, None)),
+            SimEvent::StreamDelivery { to: (member, incarnation), .. } => Some((member, Some(incarnation))),
             _ => None,
         }
     }
@@ -112,246 +112,246 @@ impl Happening {
 
 pub struct World {
     bug: Option<Bug>,
-    tells: bool,
+    verbose: bool,
     now: i64,
-    queue: BTreeMap<(i64, u64), Happening>,
-    number: u64,
+    queue: BTreeMap<(i64, u64), SimEvent>,
+    next_sequence: u64,
     /// One stream of chance for each purpose.
-    faults: Chance,
-    disks: Chance,
-    producers: Chance,
-    losses: Chance,
+    fault_rng: Chance,
+    disk_rng: Chance,
+    producer_rng: Chance,
+    loss_rng: Chance,
     network: Network,
     machines: Vec<Machine>,
     /// Logs are synced before anything is said of them; otherwise only processes die.
-    syncs: bool,
+    sync_flush: bool,
     /// Disks are replaced by empty ones; then nobody changes the members.
-    empties: bool,
-    fails_permille: i64,
-    slow_permille: i64,
+    wipes_disks: bool,
+    save_failure_permille: i64,
+    slow_save_permille: i64,
     /// Microseconds from one write, fault or operator's wish to the next, at most; and which faults there are: with some of them alone others show.
     write_pause: i64,
     fault_pause: i64,
-    operate_pause: i64,
+    operator_pause: i64,
     fault_kinds: Vec<u8>,
-    healing_since: Option<i64>,
+    healed_at: Option<i64>,
     tag: u64,
     /// Who was last told to stand, and in which term of its leader.
     successor: Option<(usize, i32)>,
-    ledger: Ledger,
+    committed_log: CommittedLog,
     leaders: Leaders,
     votes: Votes,
-    seen: Seen,
+    log_matching: LogMatching,
     memberships: Memberships,
     coverage: Coverage,
 }
 
 /// One seed, from its beginning to a whole group.
-pub fn run(seed: u64, bug: Option<Bug>, tells: bool) -> Result<Coverage, String> {
-    let mut world = World::new(seed, bug, tells);
-    let mut happened = 0;
-    while let Some(((at, _), happening)) = world.queue.pop_first() {
+pub fn run(seed: u64, bug: Option<Bug>, verbose: bool) -> Result<Coverage, String> {
+    let mut world = World::new(seed, bug, verbose);
+    let mut event_count = 0;
+    while let Some(((at, _), sim_event)) = world.queue.pop_first() {
         world.now = at;
-        happened += 1;
-        if happened > HAPPENINGS_MAX {
+        event_count += 1;
+        if event_count > SIM_EVENTS_MAX {
             return Err("too much happens".to_owned());
         }
-        if matches!(happening, Happening::Check) {
-            match world.check_whole() {
+        if matches!(sim_event, SimEvent::CheckConvergence) {
+            match world.check_converged() {
                 Ok(()) => break,
-                Err(reason) if at - world.healing_since.unwrap_or(at) > HEALING => return Err(reason),
-                Err(_) => world.happens(100_000, Happening::Check),
+                Err(reason) if at - world.healed_at.unwrap_or(at) > CONVERGENCE_TIMEOUT => return Err(reason),
+                Err(_) => world.schedule(100_000, SimEvent::CheckConvergence),
             }
             continue;
         }
-        world.happen(happening)?;
+        world.dispatch(sim_event)?;
     }
     let leaders = world.leaders.count();
-    world.coverage.met_times("leaders", leaders);
-    world.coverage.met_times("writes committed", u64::try_from(world.ledger.records.len()).unwrap());
+    world.coverage.hit_times("leaders", leaders);
+    world.coverage.hit_times("writes committed", u64::try_from(world.committed_log.records.len()).unwrap());
     Ok(world.coverage)
 }
 
 impl World {
-    fn new(seed: u64, bug: Option<Bug>, tells: bool) -> World {
-        let mut chance = Chance::new(seed);
-        let voters = 1 + [0, 1, 2, 2, 2, 3, 4, 4][chance.below(8)];
-        let spare = [0, 1, 2][chance.below(3)];
-        let membership = Membership::first((0..voters).map(id));
+    fn new(seed: u64, bug: Option<Bug>, verbose: bool) -> World {
+        let mut rng = Chance::new(seed);
+        let voters = 1 + [0, 1, 2, 2, 2, 3, 4, 4][rng.below(8)];
+        let spare = [0, 1, 2][rng.below(3)];
+        let membership = Membership::initial((0..voters).map(id));
         let machine = |member| {
             let membership = if member < voters { membership.clone() } else { Membership::default() };
-            let hard = HardState { membership, ..HardState::default() };
+            let hard_state = HardState { membership, ..HardState::default() };
             Machine {
-                first: hard.clone(),
-                hard,
+                initial_hard_state: hard_state.clone(),
+                hard_state,
                 log: Log::default(),
-                life: None,
-                rate: chance.between(960, 1_041),
-                base: chance.between(0, 1_000_000),
-                lives: 0,
-                lost: None,
+                process: None,
+                clock_rate: rng.between(960, 1_041),
+                clock_offset: rng.between(0, 1_000_000),
+                incarnations: 0,
+                lost_log: None,
             }
         };
         let machines: Vec<Machine> = (0..voters + spare).map(machine).collect();
-        let syncs = chance.permille(700);
-        let fails_permille = [0, 0, 10, 100][chance.below(4)];
-        let slow_permille = [0, 50, 400][chance.below(3)];
-        let operate_pause = [40_000, 200_000, 1_000_000][chance.below(3)];
-        let write_pause = [4_000, 15_000, 60_000, 300_000][chance.below(4)];
-        let fault_pause = [40_000, 300_000, 1_000_000][chance.below(3)];
-        let fault_kinds = match chance.permille(300) {
+        let sync_flush = rng.permille(700);
+        let save_failure_permille = [0, 0, 10, 100][rng.below(4)];
+        let slow_save_permille = [0, 50, 400][rng.below(3)];
+        let operator_pause = [40_000, 200_000, 1_000_000][rng.below(3)];
+        let write_pause = [4_000, 15_000, 60_000, 300_000][rng.below(4)];
+        let fault_pause = [40_000, 300_000, 1_000_000][rng.below(3)];
+        let fault_kinds = match rng.permille(300) {
             true => (0..11).collect(),
-            false => (0..11).filter(|kind| *kind == 7 || chance.permille(350)).collect(),
+            false => (0..11).filter(|kind| *kind == 7 || rng.permille(350)).collect(),
         };
-        let stream = |salt: u64| Chance::new(seed.wrapping_mul(31).wrapping_add(salt));
-        let mut losses = stream(5);
-        let empties = losses.permille(200);
+        let rng_stream = |salt: u64| Chance::new(seed.wrapping_mul(31).wrapping_add(salt));
+        let mut loss_rng = rng_stream(5);
+        let wipes_disks = loss_rng.permille(200);
         let mut world = World {
             bug,
-            tells,
+            verbose,
             now: 0,
             queue: BTreeMap::new(),
-            number: 0,
-            faults: stream(1),
-            disks: stream(2),
-            producers: stream(3),
-            losses,
-            empties,
-            network: Network::new(stream(4)),
+            next_sequence: 0,
+            fault_rng: rng_stream(1),
+            disk_rng: rng_stream(2),
+            producer_rng: rng_stream(3),
+            loss_rng,
+            wipes_disks,
+            network: Network::new(rng_stream(4)),
             machines,
-            syncs,
-            fails_permille,
-            slow_permille,
-            operate_pause,
+            sync_flush,
+            save_failure_permille,
+            slow_save_permille,
+            operator_pause,
             write_pause,
             fault_pause,
             fault_kinds,
-            healing_since: None,
+            healed_at: None,
             tag: 0,
             successor: None,
-            ledger: Ledger::default(),
+            committed_log: CommittedLog::default(),
             leaders: Leaders::default(),
             votes: Votes::default(),
-            seen: Seen::default(),
+            log_matching: LogMatching::default(),
             memberships: Memberships::default(),
             coverage: Coverage::default(),
         };
-        world.tell(|| format!("{voters} voters, {spare} spare, syncs: {syncs}, {:?}", "begin"));
+        world.trace(|| format!("{voters} voters, {spare} spare, syncs: {sync_flush}, {:?}", "begin"));
         for member in 0..voters + spare {
-            let pause = world.faults.between(0, 50_000);
-            world.happens(pause, Happening::Start { member });
+            let pause = world.fault_rng.between(0, 50_000);
+            world.schedule(pause, SimEvent::Start { member });
         }
-        let end = world.faults.between(SECOND, 6 * SECOND);
-        world.happens(5_000, Happening::Write);
-        world.happens(300_000, Happening::Fault);
-        world.happens(400_000, Happening::Operate);
-        world.happens(end, Happening::Heal);
+        let end = world.fault_rng.between(SECOND, 6 * SECOND);
+        world.schedule(5_000, SimEvent::Write);
+        world.schedule(300_000, SimEvent::Fault);
+        world.schedule(400_000, SimEvent::OperatorAction);
+        world.schedule(end, SimEvent::Heal);
         world
     }
 
-    fn tell(&self, story: impl FnOnce() -> String) {
-        if self.tells {
-            println!("{:>10} us  {}", self.now, story());
+    fn trace(&self, line: impl FnOnce() -> String) {
+        if self.verbose {
+            println!("{:>10} us  {}", self.now, line());
         }
     }
 
-    fn happens(&mut self, after: i64, happening: Happening) {
-        self.number += 1;
-        self.queue.insert((self.now + after, self.number), happening);
+    fn schedule(&mut self, delay: i64, sim_event: SimEvent) {
+        self.next_sequence += 1;
+        self.queue.insert((self.now + delay, self.next_sequence), sim_event);
     }
 
-    fn living(&self, member: usize) -> Option<&Life> {
-        self.machines[member].life.as_ref()
+    fn running_process(&self, member: usize) -> Option<&Process> {
+        self.machines[member].process.as_ref()
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
-        if let Some((member, life)) = happening.of() {
-            let Some(living) = self.living(member) else { return Ok(()) };
-            if life.is_some_and(|life| life != living.number) {
+    fn dispatch(&mut self, sim_event: SimEvent) -> Result<(), String> {
+        if let Some((member, incarnation)) = sim_event.subject() {
+            let Some(running) = self.running_process(member) else { return Ok(()) };
+            if incarnation.is_some_and(|incarnation| incarnation != running.incarnation) {
                 return Ok(());
             }
-            if living.stopped_until > self.now {
-                let pause = living.stopped_until - self.now;
-                self.happens(pause, happening);
+            if running.stopped_until > self.now {
+                let pause = running.stopped_until - self.now;
+                self.schedule(pause, sim_event);
                 return Ok(());
             }
         }
-        match happening {
-            Happening::Wake { member, life: _ } => self.wake(member),
-            Happening::Deliver { from, to, message } => self.deliver(from, to, message),
-            Happening::Saved { member, life, hard, is_kept, is_told } => {
-                self.saved(member, life, hard, (is_kept, is_told))
+        match sim_event {
+            SimEvent::Wake { member, incarnation: _ } => self.wake(member),
+            SimEvent::Deliver { from, to, message } => self.deliver(from, to, message),
+            SimEvent::Saved { member, incarnation, hard_state, is_persisted, is_reported } => {
+                self.on_save_finished(member, incarnation, hard_state, (is_persisted, is_reported))
             }
-            Happening::Mark { member, life: _, term } => self.mark(member, term),
-            Happening::Synced { member, life, end, cuts } => self.synced(member, life, end, cuts),
-            Happening::Tend { member, life: _ } => self.tend(member),
-            Happening::Pass { stream, to_leader, word, from, to } => self.passed(stream, to_leader, word, from, to.0),
-            Happening::Gone { member, life: _, of, of_life } => self.gone(member, of, of_life),
-            Happening::Start { member } => self.start(member),
-            Happening::Write => self.write(),
-            Happening::Operate => self.operate(),
-            Happening::Fault => self.fault(),
-            Happening::Heal => self.heal(),
-            Happening::Check => Ok(()),
+            SimEvent::AppendMarker { member, incarnation: _, term } => self.append_term_marker(member, term),
+            SimEvent::Synced { member, incarnation, end, truncations } => self.on_fsync_finished(member, incarnation, end, truncations),
+            SimEvent::CheckLink { member, incarnation: _ } => self.check_link(member),
+            SimEvent::StreamDelivery { rng_stream, to_leader, stream_message, from, to } => self.on_stream_message(rng_stream, to_leader, stream_message, from, to.0),
+            SimEvent::ProcessExited { member, incarnation: _, subject, exited_incarnation } => self.on_process_exit(member, subject, exited_incarnation),
+            SimEvent::Start { member } => self.start(member),
+            SimEvent::Write => self.write(),
+            SimEvent::OperatorAction => self.run_operator_action(),
+            SimEvent::Fault => self.inject_fault(),
+            SimEvent::Heal => self.heal(),
+            SimEvent::CheckConvergence => Ok(()),
         }
     }
 
     /// Hands an event to a core, and does what it wants.
-    fn event(&mut self, member: usize, event: Event) -> Result<(), String> {
+    fn handle_event(&mut self, member: usize, event: Event) -> Result<(), String> {
         self.turn(member, Some(event))
     }
 
     fn wake(&mut self, member: usize) -> Result<(), String> {
-        if let Some(life) = &mut self.machines[member].life {
-            life.wakes = None;
+        if let Some(process) = &mut self.machines[member].process {
+            process.wake_at = None;
         }
         self.turn(member, None)
     }
 
     fn turn(&mut self, member: usize, event: Option<Event>) -> Result<(), String> {
         let machine = &mut self.machines[member];
-        let (local, mut log) = (machine.local(self.now), machine.log.log_end());
-        let Some(life) = &mut machine.life else { return Ok(()) };
-        let is_asked =
+        let (local_time, mut log) = (machine.local_time(self.now), machine.log.log_end());
+        let Some(process) = &mut machine.process else { return Ok(()) };
+        let is_vote_request =
             matches!(&event, Some(Event::Message { message: Message::Vote { .. } | Message::PreVote { .. }, .. }));
-        if self.bug == Some(Bug::VoteUncompared) && is_asked {
+        if self.bug == Some(Bug::VoteUncompared) && is_vote_request {
             log = mqcontainer::raft::LogEnd::default();
         }
-        let before = (life.raft.role(), life.raft.term(), life.raft.successor());
+        let before = (process.raft.role(), process.raft.term(), process.raft.successor());
         let mut actions = Vec::new();
         match event {
-            Some(event) => life.raft.handle(local, event, log, &mut actions),
-            None => life.raft.upkeep(local, log, &mut actions),
+            Some(event) => process.raft.handle(local_time, event, log, &mut actions),
+            None => process.raft.tick(local_time, log, &mut actions),
         }
-        let after = (life.raft.role(), life.raft.term());
-        let gives_up = life.raft.successor().is_none() && before.2.is_some();
+        let after = (process.raft.role(), process.raft.term());
+        let aborts_transfer = process.raft.successor().is_none() && before.2.is_some();
         match after {
             (Role::Follower, term) if before.0 == Role::Leader && term == before.1 && before.2.is_none() => {
-                self.coverage.met("stopped without a majority");
+                self.coverage.hit("stopped without a majority");
             }
-            (Role::Leader, _) if gives_up => self.coverage.met("transfers given up"),
+            (Role::Leader, _) if aborts_transfer => self.coverage.hit("transfers given up"),
             _ => {}
         }
         for action in actions {
-            self.act(member, action)?;
+            self.execute(member, action)?;
         }
-        self.plan_wake(member);
+        self.schedule_wake(member);
         Ok(())
     }
 
     /// A core wakes when it wants to; one alarm at a time.
-    fn plan_wake(&mut self, member: usize) {
+    fn schedule_wake(&mut self, member: usize) {
         let machine = &mut self.machines[member];
-        let Some(life) = &machine.life else { return };
-        let (number, deadline) = (life.number, life.raft.next_deadline());
+        let Some(process) = &machine.process else { return };
+        let (incarnation, deadline) = (process.incarnation, process.raft.next_deadline());
         if deadline.0 >= i64::MAX / 4 {
             return;
         }
-        let at = machine.real(deadline).max(self.now + 1);
-        let Some(life) = &mut machine.life else { return };
-        if life.wakes.is_none_or(|wakes| wakes > at) {
-            life.wakes = Some(at);
-            self.happens(at - self.now, Happening::Wake { member, life: number });
+        let at = machine.simulation_time(deadline).max(self.now + 1);
+        let Some(process) = &mut machine.process else { return };
+        if process.wake_at.is_none_or(|wake_at| wake_at > at) {
+            process.wake_at = Some(at);
+            self.schedule(at - self.now, SimEvent::Wake { member, incarnation });
         }
     }
 
@@ -359,30 +359,30 @@ impl World {
         PhysicalOffset(end)
     }
 
-    fn check_whole(&self) -> Result<(), String> {
-        let standing = |machine: &Machine| {
-            let life = machine.life.as_ref()?;
-            Some(whole::Standing {
-                term: life.raft.term().0,
-                chain: machine.log.records.last().map_or(0, |record| record.chain),
+    fn check_converged(&self) -> Result<(), String> {
+        let status = |machine: &Machine| {
+            let process = machine.process.as_ref()?;
+            Some(whole::MemberStatus {
+                term: process.raft.term().0,
+                chain_hash: machine.log.records.last().map_or(0, |record| record.chain_hash),
                 end: machine.log.end(),
-                committed: life.raft.committed().0,
-                membership: life.raft.membership().id,
+                committed: process.raft.committed().0,
+                membership: process.raft.membership().id,
             })
         };
-        let writes = |machine: &&Machine| {
-            machine.life.as_ref().is_some_and(|life| life.raft.may_accept_writes(machine.local(self.now)))
+        let accepts_writes = |machine: &&Machine| {
+            machine.process.as_ref().is_some_and(|process| process.raft.may_accept_writes(machine.local_time(self.now)))
         };
-        let Some(leader) = self.machines.iter().find(writes) else { return whole::check(None, &[]) };
-        let Some(life) = &leader.life else { return whole::check(None, &[]) };
-        let members = life.raft.membership().members().map(crate::raft::member::index);
-        let members: Option<Vec<_>> = members.map(|member| standing(&self.machines[member])).collect();
-        whole::check(standing(leader), &members.ok_or("a member does not live")?)
+        let Some(leader) = self.machines.iter().find(accepts_writes) else { return whole::check(None, &[]) };
+        let Some(process) = &leader.process else { return whole::check(None, &[]) };
+        let members = process.raft.membership().members().map(crate::raft::member::index);
+        let members: Option<Vec<_>> = members.map(|member| status(&self.machines[member])).collect();
+        whole::check(status(leader), &members.ok_or("a member does not live")?)
     }
 }
 
 /// Not a decision of the core's: `Action` in words, for the story of one seed.
-fn in_words(action: &Action) -> Option<String> {
+fn describe_action(action: &Action) -> Option<String> {
     match action {
         Action::Send { .. } => None,
         other => Some(format!("{other:?}")),

@@ -25,7 +25,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::known_slaves::Slaves;
+use super::known_slaves::SlavesFile;
 use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
@@ -34,28 +34,28 @@ const RETRY_MILLIS: i64 = 1_000;
 /// A log that does not grow so often in a row is not waited for.
 const STALLS_MAX: u32 = 3;
 /// A slave is told to step back so often at most: while its master keeps failing to join, it is to serve.
-const STEP_BACKS_MAX: u32 = 10;
+const STEP_DOWNS_MAX: u32 = 10;
 /// A member that was told where the log is has this long to connect; a Java slave looks every 5 s.
-const LINK_MILLIS: i64 = 10_000;
+const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 
 /// A master that comes back waits this long for the slaves it had; they try to reach it once a second.
-pub const SLAVES_MILLIS: i64 = 5_000;
+pub const SLAVE_WAIT_MILLIS: i64 = 5_000;
 
 /// How a master that gives way is freed of a slave that does not come back.
-const ANOTHER: &str = "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
+const CHANGE_SOURCE_HINT: &str = "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
 
 /// Whom a master waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Awaited {
+pub struct AwaitedSlaves {
     /// The slaves that it had.
-    pub slaves: Slaves,
+    pub slaves: SlavesFile,
     /// No NameServer says who is in the group: only who comes by itself is known.
-    pub unnamed: bool,
+    pub without_member_group: bool,
 }
 
 /// A question to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum PreOnlineQuery {
     /// 1007: a master asks how long the log is.
     Log,
     /// 906: a master tells a slave where it is, a slave asks its master.
@@ -77,14 +77,14 @@ pub enum Question {
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask a member; [`Joining::answered`] follows.
-    Ask {
+    /// Ask a member; [`PreOnline::on_response`] follows.
+    Query {
         /// Its id.
         member: BrokerId,
         /// Where it is.
         address: String,
         /// What.
-        question: Question,
+        query: PreOnlineQuery,
     },
     /// Wait for an event, or until then.
     Wait {
@@ -93,7 +93,7 @@ pub enum Step {
         /// What for.
         waits_for: String,
     },
-    /// Begin an epoch of its own; [`Joining::leads`] follows.
+    /// Begin an epoch of its own; [`PreOnline::on_started_leading`] follows.
     Lead,
     /// Take part.
     Online,
@@ -102,20 +102,20 @@ pub enum Step {
 /// How far it is with one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    Log,
+    CompareLog,
     /// The log grows to `until`; it had `end` at `since`.
     CatchUp {
         until: PhysicalOffset,
         end: PhysicalOffset,
         since: Moment,
     },
-    Exchange,
-    Link {
+    ExchangeHaInfo,
+    AwaitLink {
         since: Moment,
     },
     Topics,
     Groups,
-    StepBack,
+    StepDown,
     DelayOffsets,
     Timers,
     ConsumerOffsets,
@@ -123,13 +123,13 @@ enum Stage {
 
 /// The way of one broker into its group.
 #[derive(Debug)]
-pub struct Joining {
-    own: BrokerId,
-    awaited: Awaited,
+pub struct PreOnline {
+    own_id: BrokerId,
+    awaited: AwaitedSlaves,
     /// Slaves that have come by themselves, and where they take requests.
-    greeted: BTreeMap<BrokerId, String>,
+    on_handshake: BTreeMap<BrokerId, String>,
     /// Until when it waits for slaves that nobody names.
-    until: Option<Moment>,
+    slave_wait_deadline: Option<Moment>,
     /// Members whose log is not longer.
     compared: BTreeSet<BrokerId>,
     /// Whether it has begun an epoch, or is about to; a slave never does.
@@ -137,7 +137,7 @@ pub struct Joining {
     /// Members whose offsets are here.
     done: BTreeSet<BrokerId>,
     current: Option<(BrokerId, Stage)>,
-    asking: bool,
+    is_query_in_flight: bool,
     /// Whether the log has timers, of which a slave may have delivered some.
     pub(super) has_timers: bool,
     /// Its log may be shorter than it was.
@@ -150,23 +150,23 @@ pub struct Joining {
     /// How often in a row the log of a member did not grow.
     stalls: BTreeMap<BrokerId, u32>,
     /// How often each was told to step back.
-    step_backs: BTreeMap<BrokerId, u32>,
+    step_downs: BTreeMap<BrokerId, u32>,
 }
 
-impl Joining {
+impl PreOnline {
     /// The first step of the broker with this id.
     #[must_use]
-    pub fn new(own: BrokerId, awaited: Awaited) -> Joining {
-        Joining {
-            own,
+    pub fn new(own_id: BrokerId, awaited: AwaitedSlaves) -> PreOnline {
+        PreOnline {
+            own_id,
             awaited,
-            greeted: BTreeMap::new(),
-            until: None,
+            on_handshake: BTreeMap::new(),
+            slave_wait_deadline: None,
             compared: BTreeSet::new(),
             leading: None,
             done: BTreeSet::new(),
             current: None,
-            asking: false,
+            is_query_in_flight: false,
             has_timers: false,
             has_lost_power: false,
             retry_at: Moment(i64::MIN),
@@ -174,21 +174,21 @@ impl Joining {
             failed: BTreeSet::new(),
             failed_last: None,
             stalls: BTreeMap::new(),
-            step_backs: BTreeMap::new(),
+            step_downs: BTreeMap::new(),
         }
     }
 
     /// A slave has come to the port for the log, and may be asked at this address; without one it has nothing to give.
-    pub fn greeted(&mut self, slave: BrokerId, address: Option<String>) {
+    pub fn on_handshake(&mut self, slave: BrokerId, address: Option<String>) {
         match address {
-            Some(address) => drop(self.greeted.insert(slave, address)),
+            Some(address) => drop(self.on_handshake.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
         }
     }
 
     /// The slaves that it has compared its log with.
     #[must_use]
-    pub fn came(&self) -> &BTreeSet<BrokerId> {
+    pub fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
         &self.compared
     }
 
@@ -200,37 +200,37 @@ impl Joining {
         end: PhysicalOffset,
         linked: impl Fn(BrokerId, &str) -> bool,
     ) -> Step {
-        if members.is_none() && !self.awaited.unnamed {
+        if members.is_none() && !self.awaited.without_member_group {
             return self.wait(None, "a NameServer that says who is in the group");
         }
-        let until = *self.until.get_or_insert(now.plus(SLAVES_MILLIS));
-        let members = &self.known(now >= until, members);
+        let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
+        let members = &self.known_members(now >= until, members);
         if let Some((member, Stage::CatchUp { until, .. })) = self.current
             && end >= until
         {
-            self.has_all_of(member);
+            self.mark_caught_up(member);
             self.current = None;
         }
-        let Some((member, address)) = self.next(members) else { return self.nobody_left(now, until) };
-        let named = name_of(member, address);
-        if self.asking {
-            return self.wait(None, &format!("an answer of {named}"));
+        let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, until) };
+        let member_name = describe_member(member, address);
+        if self.is_query_in_flight {
+            return self.wait(None, &format!("an answer of {member_name}"));
         }
         if now < self.retry_at {
-            return self.wait(Some(self.retry_at), &named);
+            return self.wait(Some(self.retry_at), &member_name);
         }
-        let first = match (self.compares(), self.awaited.unnamed) {
-            (true, _) => Stage::Log,
-            (false, false) => Stage::Exchange,
+        let first = match (self.is_comparing_logs(), self.awaited.without_member_group) {
+            (true, _) => Stage::CompareLog,
+            (false, false) => Stage::ExchangeHaInfo,
             // Who comes by itself needs not be told where the log is.
             (false, true) => Stage::Topics,
         };
         let stage = self.current.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
-        self.go_on(now, (member, address), stage, end, linked(member, address))
+        self.step_with_member(now, (member, address), stage, end, linked(member, address))
     }
 
     /// The next step with one member.
-    fn go_on(
+    fn step_with_member(
         &mut self,
         now: Moment,
         (member, address): (BrokerId, &str),
@@ -238,79 +238,79 @@ impl Joining {
         end: PhysicalOffset,
         is_linked: bool,
     ) -> Step {
-        let named = name_of(member, address);
+        let member_name = describe_member(member, address);
         let stage = match stage {
-            Stage::CatchUp { until, end: before, since } if end > before || now.since(since) < LINK_MILLIS => {
-                let since = if end > before { now } else { since };
-                if end > before && before.0 >= 0 {
+            Stage::CatchUp { until, end: previous_end, since } if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS => {
+                let since = if end > previous_end { now } else { since };
+                if end > previous_end && previous_end.0 >= 0 {
                     self.stalls.remove(&member);
                 }
                 if end.0 > 0 {
-                    self.begins_with(member);
+                    self.choose_resync_source(member);
                 }
                 self.current = Some((member, Stage::CatchUp { until, end, since }));
-                let what = format!("what {named} has and this log has not, {} bytes", until - end);
-                return self.wait(Some(since.plus(LINK_MILLIS)), &what);
+                let waits_for = format!("what {member_name} has and this log has not, {} bytes", until - end);
+                return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             Stage::CatchUp { .. } => {
-                self.stalled(member);
-                self.fail(now, format!("the log does not grow for {} s", LINK_MILLIS / 1_000));
-                return self.wait(Some(self.retry_at), &named);
+                self.on_stall(member);
+                self.fail(now, format!("the log does not grow for {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                return self.wait(Some(self.retry_at), &member_name);
             }
-            Stage::Link { .. } if is_linked => match self.own {
+            Stage::AwaitLink { .. } if is_linked => match self.own_id {
                 BrokerId::MASTER => Stage::Topics,
                 _ => return Step::Online,
             },
-            Stage::Link { since } if now.since(since) >= LINK_MILLIS => {
-                self.fail(now, format!("the log does not flow after {} s", LINK_MILLIS / 1_000));
-                return self.wait(Some(self.retry_at), &named);
+            Stage::AwaitLink { since } if now.since(since) >= LINK_TIMEOUT_MILLIS => {
+                self.fail(now, format!("the log does not flow after {} s", LINK_TIMEOUT_MILLIS / 1_000));
+                return self.wait(Some(self.retry_at), &member_name);
             }
-            Stage::Link { since } => {
-                let what = format!("the log to flow between this broker and {named}");
-                return self.wait(Some(since.plus(LINK_MILLIS)), &what);
+            Stage::AwaitLink { since } => {
+                let waits_for = format!("the log to flow between this broker and {member_name}");
+                return self.wait(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             stage => stage,
         };
         self.current = Some((member, stage));
-        self.asking = true;
-        let question = match stage {
-            Stage::Log | Stage::CatchUp { .. } => Question::Log,
-            Stage::Topics => Question::Topics,
-            Stage::Groups => Question::Groups,
-            Stage::StepBack => Question::StepBack,
-            Stage::DelayOffsets => Question::DelayOffsets,
-            Stage::Timers => Question::Timers,
-            Stage::ConsumerOffsets => Question::ConsumerOffsets,
-            Stage::Exchange | Stage::Link { .. } => Question::Exchange,
+        self.is_query_in_flight = true;
+        let query = match stage {
+            Stage::CompareLog | Stage::CatchUp { .. } => PreOnlineQuery::Log,
+            Stage::Topics => PreOnlineQuery::Topics,
+            Stage::Groups => PreOnlineQuery::Groups,
+            Stage::StepDown => PreOnlineQuery::StepBack,
+            Stage::DelayOffsets => PreOnlineQuery::DelayOffsets,
+            Stage::Timers => PreOnlineQuery::Timers,
+            Stage::ConsumerOffsets => PreOnlineQuery::ConsumerOffsets,
+            Stage::ExchangeHaInfo | Stage::AwaitLink { .. } => PreOnlineQuery::Exchange,
         };
-        Step::Ask { member, address: address.to_owned(), question }
+        Step::Query { member, address: address.to_owned(), query }
     }
 
     /// Those that NameServers name, and those that have come by themselves. Of these one that has gone again may have gone for ever.
-    fn known(&mut self, is_late: bool, named: Option<&Members>) -> Members {
-        let named = named.cloned().unwrap_or_default().0;
-        if is_late && !self.asking {
-            let Slaves { gives_way, source, .. } = self.awaited.slaves;
-            let counts = |slave: BrokerId| gives_way && source.is_none_or(|source| source == slave);
-            self.greeted.retain(|slave, _| named.contains_key(slave) || !self.failed.contains(slave) || counts(*slave));
+    fn known_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
+        let reported = reported.cloned().unwrap_or_default().0;
+        if is_past_deadline && !self.is_query_in_flight {
+            let SlavesFile { needs_resync: gives_way, source, .. } = self.awaited.slaves;
+            let may_be_source = |slave: BrokerId| gives_way && source.is_none_or(|source| source == slave);
+            self.on_handshake.retain(|slave, _| reported.contains_key(slave) || !self.failed.contains(slave) || may_be_source(*slave));
         }
-        let mut members = self.greeted.clone();
-        members.extend(named);
+        let mut members = self.on_handshake.clone();
+        members.extend(reported);
         Members(members)
     }
 
     /// What a member has more does not come: its log begins behind the end of this one, perhaps. It gives up nothing that this master has not.
-    fn stalled(&mut self, member: BrokerId) {
+    fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stalls.entry(member).or_default();
         *stalls += 1;
         if *stalls < STALLS_MAX {
             return;
         }
         self.stalls.remove(&member);
-        if self.awaited.slaves.gives_way {
+        if self.awaited.slaves.needs_resync {
             tracing::warn!(
                 member = member.0,
-                "the log of a slave, which counts, cannot be fetched; trying on. {ANOTHER}"
+                "the log of a slave, which counts, cannot be fetched; trying on. {CHANGE_SOURCE_HINT}"
             );
         } else {
             tracing::warn!(
@@ -322,63 +322,63 @@ impl Joining {
     }
 
     /// The log has all that this member has.
-    fn has_all_of(&mut self, member: BrokerId) {
-        self.begins_with(member);
+    fn mark_caught_up(&mut self, member: BrokerId) {
+        self.choose_resync_source(member);
         self.compared.insert(member);
     }
 
     /// The log has something of this member: of a master that gives way it is that member's or none.
-    fn begins_with(&mut self, member: BrokerId) {
-        if self.awaited.slaves.gives_way {
+    fn choose_resync_source(&mut self, member: BrokerId) {
+        if self.awaited.slaves.needs_resync {
             self.awaited.slaves.source.get_or_insert(member);
         }
     }
 
     /// Whose log a master that gives way has begun to copy.
     #[must_use]
-    pub fn source(&self) -> Option<BrokerId> {
+    pub fn resync_source(&self) -> Option<BrokerId> {
         self.awaited.slaves.source
     }
 
     /// Whether this master can do nothing without something in the log of the member that it asks.
     #[must_use]
-    pub fn needs_a_log(&self) -> bool {
-        let Slaves { gives_way, source, .. } = self.awaited.slaves;
-        let counts = |member: BrokerId| source.is_none_or(|source| source == member);
-        gives_way && self.compares() && self.current.is_some_and(|(member, _)| counts(member))
+    pub fn needs_source_log(&self) -> bool {
+        let SlavesFile { needs_resync: gives_way, source, .. } = self.awaited.slaves;
+        let may_be_source = |member: BrokerId| source.is_none_or(|source| source == member);
+        gives_way && self.is_comparing_logs() && self.current.is_some_and(|(member, _)| may_be_source(member))
     }
 
-    /// The member has answered, or not; [`Question::Log`] with the end of its log when this one is to grow to there.
-    pub fn answered(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
-        self.asking = false;
+    /// The member has answered, or not; [`PreOnlineQuery::Log`] with the end of its log when this one is to grow to there.
+    pub fn on_response(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
+        self.is_query_in_flight = false;
         let Some((member, stage)) = self.current else { return };
         match (result, stage) {
             (Err(reason), _) => {
-                if self.needs_a_log() && self.failure.as_ref() != Some(&reason) {
+                if self.needs_source_log() && self.failure.as_ref() != Some(&reason) {
                     tracing::warn!(member = member.0, reason, "this master gives way, and cannot copy a slave");
                 }
                 self.fail(now, reason);
             }
-            (Ok(Some(until)), Stage::Log) => {
+            (Ok(Some(until)), Stage::CompareLog) => {
                 self.current = Some((member, Stage::CatchUp { until, end: PhysicalOffset(-1), since: now }));
             }
-            (Ok(_), Stage::Log | Stage::CatchUp { .. }) => {
-                self.has_all_of(member);
+            (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
+                self.mark_caught_up(member);
                 self.current = None;
                 self.failure = None;
             }
-            (Ok(_), Stage::Exchange | Stage::Link { .. }) => {
-                self.current = Some((member, Stage::Link { since: now }));
+            (Ok(_), Stage::ExchangeHaInfo | Stage::AwaitLink { .. }) => {
+                self.current = Some((member, Stage::AwaitLink { since: now }));
             }
             (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
             // Without NameServers that name the members nobody acts.
             (Ok(_), Stage::Groups)
-                if !self.awaited.unnamed && self.step_backs.get(&member) != Some(&STEP_BACKS_MAX) =>
+                if !self.awaited.without_member_group && self.step_downs.get(&member) != Some(&STEP_DOWNS_MAX) =>
             {
-                *self.step_backs.entry(member).or_default() += 1;
-                self.current = Some((member, Stage::StepBack));
+                *self.step_downs.entry(member).or_default() += 1;
+                self.current = Some((member, Stage::StepDown));
             }
-            (Ok(_), Stage::Groups | Stage::StepBack) => self.current = Some((member, Stage::DelayOffsets)),
+            (Ok(_), Stage::Groups | Stage::StepDown) => self.current = Some((member, Stage::DelayOffsets)),
             (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
             (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
             (Ok(_), Stage::ConsumerOffsets) => {
@@ -390,11 +390,11 @@ impl Joining {
     }
 
     /// Its epoch is on disk, and the log takes messages.
-    pub fn leads(&mut self) {
+    pub fn on_started_leading(&mut self) {
         self.leading = Some(true);
     }
 
-    /// Whether it has said [`Step::Lead`], and [`Joining::leads`] is still to come.
+    /// Whether it has said [`Step::Lead`], and [`PreOnline::on_started_leading`] is still to come.
     #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
         self.leading == Some(false)
@@ -407,20 +407,20 @@ impl Joining {
     }
 
     /// Whether it still compares logs.
-    fn compares(&self) -> bool {
-        self.own == BrokerId::MASTER && self.leading.is_none()
+    fn is_comparing_logs(&self) -> bool {
+        self.own_id == BrokerId::MASTER && self.leading.is_none()
     }
 
-    fn nobody_left(&mut self, now: Moment, until: Moment) -> Step {
-        if self.own != BrokerId::MASTER || self.leading == Some(true) {
+    fn step_after_last_member(&mut self, now: Moment, until: Moment) -> Step {
+        if self.own_id != BrokerId::MASTER || self.leading == Some(true) {
             return Step::Online;
         }
         if self.leading.is_none() {
-            let Slaves { ids, gives_way, source } = &self.awaited.slaves;
+            let SlavesFile { ids, needs_resync: gives_way, source } = &self.awaited.slaves;
             match source {
                 None if *gives_way => return self.wait(None, "a slave whose copy of the log counts"),
                 Some(source) if !self.compared.contains(source) => {
-                    return self.wait(None, &format!("broker {source}, whose log it has begun to copy. {ANOTHER}"));
+                    return self.wait(None, &format!("broker {source}, whose log it has begun to copy. {CHANGE_SOURCE_HINT}"));
                 }
                 _ => {}
             }
@@ -434,15 +434,15 @@ impl Joining {
     }
 
     /// Whom to turn to: a master to each of the others, a slave to its master.
-    fn next<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
+    fn next_member<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
         if self.leading == Some(false) {
             return None;
         }
-        let behind = if self.compares() { &self.compared } else { &self.done };
-        let mut others = members.0.iter().filter(|(id, _)| **id != self.own && !behind.contains(id));
-        let found = match self.own {
+        let finished = if self.is_comparing_logs() { &self.compared } else { &self.done };
+        let mut others = members.0.iter().filter(|(id, _)| **id != self.own_id && !finished.contains(id));
+        let found = match self.own_id {
             // Whoever has a log will do: one that has none, or has gone, holds up nobody.
-            BrokerId::MASTER if self.awaited.slaves.gives_way => {
+            BrokerId::MASTER if self.awaited.slaves.needs_resync => {
                 others.clone().find(|(id, _)| Some(**id) > self.failed_last).or_else(|| others.next())
             }
             BrokerId::MASTER => others.next(),
@@ -458,13 +458,13 @@ impl Joining {
         self.failure = Some(reason);
     }
 
-    fn wait(&self, until: Option<Moment>, what: &str) -> Step {
+    fn wait(&self, until: Option<Moment>, waits_for: &str) -> Step {
         let failure = self.failure.as_deref().map(|failure| format!(" ({failure})")).unwrap_or_default();
-        Step::Wait { until, waits_for: format!("{what}{failure}") }
+        Step::Wait { until, waits_for: format!("{waits_for}{failure}") }
     }
 }
 
-fn name_of(member: BrokerId, address: &str) -> String {
+fn describe_member(member: BrokerId, address: &str) -> String {
     format!("broker {member} at {address}")
 }
 

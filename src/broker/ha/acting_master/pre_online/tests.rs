@@ -10,63 +10,63 @@ fn members(ids: &[i64]) -> Members {
 enum Event {
     At(i64),
     /// The log has grown to there.
-    End(i64),
+    LogEnd(i64),
     /// 1007 was answered: the member's log ends there.
-    Longer(i64),
+    LongerLog(i64),
     Leads,
     Members(&'static [i64]),
     Linked(&'static [i64]),
-    Answer,
+    Response,
     Failure,
 }
 
-use Event::{Answer, At, End, Failure, Leads, Linked, Longer, Members as Known};
+use Event::{Response, At, LogEnd, Failure, Leads, Linked, LongerLog, Members as Known};
 
 /// After each event the steps until it waits, shown shortly.
 fn check(own: i64, events: &[(Event, &str)]) {
-    let mut joining = Joining::new(BrokerId(own), Awaited::default());
+    let mut pre_online = PreOnline::new(BrokerId(own), AwaitedSlaves::default());
     let (mut now, mut known, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
     for (event, expected) in events {
         match event {
             At(at) => now = Moment(*at),
             Known(ids) => known = Some(members(ids)),
             Linked(ids) => links = ids,
-            Answer => joining.answered(now, Ok(None)),
-            Longer(end) => joining.answered(now, Ok(Some(PhysicalOffset(*end)))),
-            End(end) => log = PhysicalOffset(*end),
-            Leads => joining.leads(),
-            Failure => joining.answered(now, Err("refused".to_owned())),
+            Response => pre_online.on_response(now, Ok(None)),
+            LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
+            LogEnd(end) => log = PhysicalOffset(*end),
+            Leads => pre_online.on_started_leading(),
+            Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
-        let step = joining.step(now, known.as_ref(), log, |id, _| links.contains(&id.0));
-        let shown = match step {
-            Step::Ask { member, address, question } => format!("{question:?} {member} {address}"),
+        let step = pre_online.step(now, known.as_ref(), log, |id, _| links.contains(&id.0));
+        let actual = match step {
+            Step::Query { member, address, query: question } => format!("{question:?} {member} {address}"),
             Step::Wait { until, waits_for } => format!("{} {waits_for}", until.map_or(-1, |until| until.0)),
             Step::Lead => "lead".to_owned(),
             Step::Online => "online".to_owned(),
         };
-        assert_eq!(shown, *expected);
+        assert_eq!(actual, *expected);
     }
 }
 
 #[test]
-fn a_master_takes_over_what_each_slave_has() {
+fn a_master_takes_over_the_state_of_each_slave() {
     check(
         0,
         &[
             (At(0), "-1 a NameServer that says who is in the group"),
             (Known(&[0, 1, 2]), "Log 1 h1"),
-            (Answer, "Log 2 h2"),
-            (Answer, "lead"),
+            (Response, "Log 2 h2"),
+            (Response, "lead"),
             (At(0), "-1 its epoch on disk"),
             (Leads, "Exchange 1 h1"),
             (At(1), "-1 an answer of broker 1 at h1"),
-            (Answer, "10001 the log to flow between this broker and broker 1 at h1"),
+            (Response, "10001 the log to flow between this broker and broker 1 at h1"),
             (Linked(&[1]), "Topics 1 h1"),
-            (Answer, "Groups 1 h1"),
-            (Answer, "StepBack 1 h1"),
-            (Answer, "DelayOffsets 1 h1"),
-            (Answer, "ConsumerOffsets 1 h1"),
-            (Answer, "Exchange 2 h2"),
+            (Response, "Groups 1 h1"),
+            (Response, "StepBack 1 h1"),
+            (Response, "DelayOffsets 1 h1"),
+            (Response, "ConsumerOffsets 1 h1"),
+            (Response, "Exchange 2 h2"),
             (Failure, "1001 broker 2 at h2 (refused)"),
             (At(1_001), "Exchange 2 h2"),
             // It has died meanwhile.
@@ -76,32 +76,32 @@ fn a_master_takes_over_what_each_slave_has() {
 }
 
 #[test]
-fn a_master_that_keeps_failing_lets_its_slave_go_on() {
-    let (mut joining, known, mut told) = (Joining::new(BrokerId::MASTER, Awaited::default()), members(&[0, 1]), 0);
+fn a_failing_master_sends_a_limited_number_of_step_downs() {
+    let (mut pre_online, known, mut step_downs) = (PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default()), members(&[0, 1]), 0);
     for now in (0..500).map(|second| Moment(1_000 * second)) {
-        match joining.step(now, Some(&known), PhysicalOffset(100), |_, _| true) {
-            Step::Lead => joining.leads(),
-            Step::Ask { question: Question::ConsumerOffsets, .. } => joining.answered(now, Err("late".to_owned())),
-            Step::Ask { question, .. } => {
-                told += u32::from(question == Question::StepBack);
-                joining.answered(now, Ok(None));
+        match pre_online.step(now, Some(&known), PhysicalOffset(100), |_, _| true) {
+            Step::Lead => pre_online.on_started_leading(),
+            Step::Query { query: PreOnlineQuery::ConsumerOffsets, .. } => pre_online.on_response(now, Err("late".to_owned())),
+            Step::Query { query: question, .. } => {
+                step_downs += u32::from(question == PreOnlineQuery::StepBack);
+                pre_online.on_response(now, Ok(None));
             }
             step => panic!("{step:?}"),
         }
     }
-    assert_eq!(told, STEP_BACKS_MAX);
+    assert_eq!(step_downs, STEP_DOWNS_MAX);
 }
 
 #[test]
-fn a_slave_waits_for_its_master_alone() {
+fn a_slave_waits_only_for_its_master() {
     check(
         2,
         &[
             (Known(&[0, 1]), "Exchange 0 h0"),
-            (Answer, "10000 the log to flow between this broker and broker 0 at h0"),
+            (Response, "10000 the log to flow between this broker and broker 0 at h0"),
             (At(10_000), "11000 broker 0 at h0 (the log does not flow after 10 s)"),
             (At(11_000), "Exchange 0 h0"),
-            (Answer, "21000 the log to flow between this broker and broker 0 at h0 (the log does not flow after 10 s)"),
+            (Response, "21000 the log to flow between this broker and broker 0 at h0 (the log does not flow after 10 s)"),
             (Linked(&[0]), "online"),
         ],
     );
@@ -109,150 +109,150 @@ fn a_slave_waits_for_its_master_alone() {
 }
 
 /// A master that no NameServer tells of others; `file` says which slaves it had.
-fn begin(file: &str) -> Joining {
-    let slaves = Slaves::from_file(file.as_bytes());
-    Joining::new(BrokerId::MASTER, Awaited { slaves, unnamed: true })
+fn master_with_slaves_file(file: &str) -> PreOnline {
+    let slaves = SlavesFile::from_file(file.as_bytes());
+    PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, without_member_group: true })
 }
 
 /// What it does at `now`, when its log ends at `end`.
-fn step_at(joining: &mut Joining, now: i64, end: i64) -> String {
-    match joining.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
-        Step::Ask { member, question, .. } => format!("{question:?} {member}"),
+fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
+    match pre_online.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
+        Step::Query { member, query: question, .. } => format!("{question:?} {member}"),
         Step::Wait { until, .. } => format!("{:?}", until.map(|until| until.0)),
         step => format!("{step:?}"),
     }
 }
 
 #[test]
-fn a_master_without_name_servers_waits_for_the_slaves_it_had_and_no_longer() {
-    let step = |joining: &mut Joining, now| step_at(joining, now, 100);
-    let mut came = begin("1\n2\n");
-    assert_eq!(step(&mut came, 0), "Some(5000)");
-    came.greeted(BrokerId(1), Some("h1".to_owned()));
-    assert_eq!(step(&mut came, 10), "Log 1");
-    came.answered(Moment(20), Ok(None));
-    assert_eq!(step(&mut came, 20), "Some(5000)");
-    came.greeted(BrokerId(2), None);
-    assert_eq!(step(&mut came, 30), "Lead");
-    came.leads();
+fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
+    let step = |pre_online: &mut PreOnline, now| step_at(pre_online, now, 100);
+    let mut connected = master_with_slaves_file("1\n2\n");
+    assert_eq!(step(&mut connected, 0), "Some(5000)");
+    connected.on_handshake(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step(&mut connected, 10), "Log 1");
+    connected.on_response(Moment(20), Ok(None));
+    assert_eq!(step(&mut connected, 20), "Some(5000)");
+    connected.on_handshake(BrokerId(2), None);
+    assert_eq!(step(&mut connected, 30), "Lead");
+    connected.on_started_leading();
     for question in ["Topics 1", "Groups 1", "DelayOffsets 1", "ConsumerOffsets 1"] {
-        assert_eq!(step(&mut came, 40), question);
-        came.answered(Moment(40), Ok(None));
+        assert_eq!(step(&mut connected, 40), question);
+        connected.on_response(Moment(40), Ok(None));
     }
-    assert_eq!(step(&mut came, 50), "Online");
+    assert_eq!(step(&mut connected, 50), "Online");
 
-    let mut alone = begin("1\n");
+    let mut alone = master_with_slaves_file("1\n");
     assert_eq!(
         [step(&mut alone, 0), step(&mut alone, 4_999), step(&mut alone, 5_000)],
         ["Some(5000)", "Some(5000)", "Lead"]
     );
 
-    let mut gone = begin("1\n");
-    gone.greeted(BrokerId(1), Some("h1".to_owned()));
+    let mut gone = master_with_slaves_file("1\n");
+    gone.on_handshake(BrokerId(1), Some("h1".to_owned()));
     assert_eq!(step(&mut gone, 0), "Log 1");
-    gone.answered(Moment(5_000), Err("refused".to_owned()));
+    gone.on_response(Moment(5_000), Err("refused".to_owned()));
     assert_eq!(step(&mut gone, 5_000), "Lead");
 
     // The log of the first one begins too late to be fetched; that is no word on the second.
-    let mut second = begin("1\n2\n");
+    let mut second = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
-        second.greeted(BrokerId(slave), Some(format!("h{slave}")));
+        second.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
     }
     assert_eq!(step(&mut second, 0), "Log 1");
-    second.answered(Moment(0), Ok(Some(PhysicalOffset(300))));
+    second.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
     assert_eq!(step(&mut second, 0), "Some(10000)");
     assert_eq!(step(&mut second, 10_000), "Some(11000)");
     assert_eq!(step(&mut second, 11_000), "Log 2");
 }
 
 #[test]
-fn a_master_that_gives_way_leads_with_the_whole_log_of_a_slave_or_not_at_all() {
+fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     let longer = |end| Ok(Some(PhysicalOffset(end)));
     let at = |id: i64| Some(format!("h{id}"));
 
     // One slave has nothing either, the other one's log does not come.
-    let mut joining = begin("*\n1\n2\n");
-    assert_eq!([step_at(&mut joining, 0, 0), step_at(&mut joining, 60_000, 0)], ["None", "None"]);
-    joining.greeted(BrokerId(1), at(1));
-    joining.greeted(BrokerId(2), at(2));
-    assert_eq!(step_at(&mut joining, 60_000, 0), "Log 1");
-    assert!(joining.needs_a_log());
-    joining.answered(Moment(60_000), Err("it has nothing".to_owned()));
-    assert_eq!(step_at(&mut joining, 61_000, 0), "Log 2");
-    joining.answered(Moment(61_000), longer(900));
+    let mut pre_online = master_with_slaves_file("*\n1\n2\n");
+    assert_eq!([step_at(&mut pre_online, 0, 0), step_at(&mut pre_online, 60_000, 0)], ["None", "None"]);
+    pre_online.on_handshake(BrokerId(1), at(1));
+    pre_online.on_handshake(BrokerId(2), at(2));
+    assert_eq!(step_at(&mut pre_online, 60_000, 0), "Log 1");
+    assert!(pre_online.needs_source_log());
+    pre_online.on_response(Moment(60_000), Err("it has nothing".to_owned()));
+    assert_eq!(step_at(&mut pre_online, 61_000, 0), "Log 2");
+    pre_online.on_response(Moment(61_000), longer(900));
     let mut now = 61_000;
     for _ in 0..5 {
-        assert_eq!(step_at(&mut joining, now, 400), format!("Some({})", now + 10_000));
-        assert_eq!(step_at(&mut joining, now + 10_000, 400), format!("Some({})", now + 11_000));
+        assert_eq!(step_at(&mut pre_online, now, 400), format!("Some({})", now + 10_000));
+        assert_eq!(step_at(&mut pre_online, now + 10_000, 400), format!("Some({})", now + 11_000));
         now += 11_000;
-        if step_at(&mut joining, now, 400) == "Log 1" {
-            assert!(!joining.needs_a_log());
-            joining.answered(Moment(now), Ok(None));
-            assert_eq!(step_at(&mut joining, now, 400), "Log 2");
+        if step_at(&mut pre_online, now, 400) == "Log 1" {
+            assert!(!pre_online.needs_source_log());
+            pre_online.on_response(Moment(now), Ok(None));
+            assert_eq!(step_at(&mut pre_online, now, 400), "Log 2");
         }
-        joining.answered(Moment(now), longer(900));
+        pre_online.on_response(Moment(now), longer(900));
     }
-    assert_eq!(joining.source(), Some(BrokerId(2)));
+    assert_eq!(pre_online.resync_source(), Some(BrokerId(2)));
 
     // It is started again in the middle, and the slave is late. The other one has less.
-    let mut again = begin("*\n*2\n1\n2\n");
-    assert_eq!([step_at(&mut again, 0, 400), step_at(&mut again, 60_000, 400)], ["None", "None"]);
-    again.greeted(BrokerId(1), at(1));
-    assert_eq!(step_at(&mut again, 60_000, 400), "Log 1");
-    assert!(!again.needs_a_log());
-    again.answered(Moment(60_000), Ok(None));
-    assert_eq!(step_at(&mut again, 60_000, 400), "None");
-    again.greeted(BrokerId(2), at(2));
-    assert_eq!(step_at(&mut again, 60_000, 400), "Log 2");
-    again.answered(Moment(60_000), longer(900));
-    assert_eq!([step_at(&mut again, 60_000, 899), step_at(&mut again, 60_000, 900)], ["Some(70000)", "Lead"]);
+    let mut restarted = master_with_slaves_file("*\n*2\n1\n2\n");
+    assert_eq!([step_at(&mut restarted, 0, 400), step_at(&mut restarted, 60_000, 400)], ["None", "None"]);
+    restarted.on_handshake(BrokerId(1), at(1));
+    assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 1");
+    assert!(!restarted.needs_source_log());
+    restarted.on_response(Moment(60_000), Ok(None));
+    assert_eq!(step_at(&mut restarted, 60_000, 400), "None");
+    restarted.on_handshake(BrokerId(2), at(2));
+    assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 2");
+    restarted.on_response(Moment(60_000), longer(900));
+    assert_eq!([step_at(&mut restarted, 60_000, 899), step_at(&mut restarted, 60_000, 900)], ["Some(70000)", "Lead"]);
 }
 
 #[test]
-fn a_log_that_grows_between_its_pauses_is_waited_for() {
-    let mut joining = Joining::new(BrokerId::MASTER, Awaited::default());
+fn progress_resets_the_stall_count() {
+    let mut pre_online = PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default());
     let known = members(&[1]);
-    let step = |joining: &mut Joining, now: i64, end: i64| {
-        joining.step(Moment(now), Some(&known), PhysicalOffset(end), |_, _| false)
+    let step = |pre_online: &mut PreOnline, now: i64, end: i64| {
+        pre_online.step(Moment(now), Some(&known), PhysicalOffset(end), |_, _| false)
     };
     let mut now = 0;
     // Three pauses with progress before each, then two without.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
-        assert!(matches!(step(&mut joining, now, end), Step::Ask { question: Question::Log, .. }), "{round}");
-        joining.answered(Moment(now), Ok(Some(PhysicalOffset(100))));
-        let _waits = step(&mut joining, now, end);
+        assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
+        pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
+        let _waits = step(&mut pre_online, now, end);
         let grown = if round < 3 { end + 1 } else { end };
-        let _waits = step(&mut joining, now, grown);
-        let _stalls = step(&mut joining, now + LINK_MILLIS, grown);
-        now += LINK_MILLIS + RETRY_MILLIS;
+        let _waits = step(&mut pre_online, now, grown);
+        let _stalls = step(&mut pre_online, now + LINK_TIMEOUT_MILLIS, grown);
+        now += LINK_TIMEOUT_MILLIS + RETRY_MILLIS;
     }
-    assert_eq!(step(&mut joining, now, 40), Step::Lead);
+    assert_eq!(step(&mut pre_online, now, 40), Step::Lead);
 }
 
 #[test]
-fn nobody_to_wait_for() {
+fn a_master_without_other_members_leads_at_once() {
     check(0, &[(Known(&[]), "lead"), (Leads, "online")]);
     // Its own registration of before.
     check(0, &[(Known(&[0]), "lead"), (Leads, "online")]);
 }
 
 #[test]
-fn a_master_fetches_what_only_its_slaves_have() {
+fn a_master_catches_up_with_a_longer_slave_log() {
     check(
         0,
         &[
             (Known(&[1, 2]), "Log 1 h1"),
-            (Longer(300), "10000 what broker 1 at h1 has and this log has not, 200 bytes"),
+            (LongerLog(300), "10000 what broker 1 at h1 has and this log has not, 200 bytes"),
             (At(9_000), "10000 what broker 1 at h1 has and this log has not, 200 bytes"),
-            (End(200), "19000 what broker 1 at h1 has and this log has not, 100 bytes"),
+            (LogEnd(200), "19000 what broker 1 at h1 has and this log has not, 100 bytes"),
             (At(19_000), "20000 broker 1 at h1 (the log does not grow for 10 s)"),
             (At(20_000), "Log 1 h1"),
             (
-                Longer(300),
+                LongerLog(300),
                 "30000 what broker 1 at h1 has and this log has not, 100 bytes (the log does not grow for 10 s)",
             ),
-            (End(300), "Log 2 h2"),
-            (Answer, "lead"),
+            (LogEnd(300), "Log 2 h2"),
+            (Response, "lead"),
             (Leads, "Exchange 1 h1"),
         ],
     );

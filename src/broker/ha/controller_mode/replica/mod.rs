@@ -5,9 +5,9 @@ mod queries;
 use super::identity_files::{Identity, ReplicaFile};
 use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
-use super::session::{Assignment, Heartbeat, News, Session};
-use super::sync_state_set::{Ends, Link, SyncSet};
-use super::{Effect, Question, request};
+use super::session::{Assignment, Heartbeat, SessionUpdate, ControllerSession};
+use super::sync_state_set::{LogEnds, SlaveLink, SyncStateTracker};
+use super::{Effect, ReplicaCall, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::codes::request as code;
 use crate::protocol::command::Command;
@@ -17,15 +17,15 @@ use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
 /// A slave without a link asks its master again after this long: while that is being promoted, and otherwise.
-const ASK_SOON_MILLIS: i64 = 20;
-const ASK_AGAIN_MILLIS: i64 = 250;
+const PROMOTING_RETRY_MILLIS: i64 = 20;
+const MASTER_QUERY_RETRY_MILLIS: i64 = 250;
 
 /// A master that is to stop waits no longer for its slaves and for the Controller.
-const LEAVE_MILLIS: i64 = 2_000;
+const SHUTDOWN_TIMEOUT_MILLIS: i64 = 2_000;
 
 /// What a replica has to know of its broker.
-pub(super) struct Facts<'a> {
-    pub ends: Ends,
+pub(super) struct BrokerState<'a> {
+    pub ends: LogEnds,
     /// Up to where the log is as safe as the flush mode promises.
     pub durable: PhysicalOffset,
     /// The epoch of its last byte.
@@ -33,16 +33,16 @@ pub(super) struct Facts<'a> {
     /// The newest in its epoch file.
     pub newest_epoch: Term,
     pub epochs_saved: bool,
-    pub has_room: bool,
+    pub has_disk_space: bool,
     pub is_linked: bool,
-    pub links: &'a [Link],
-    pub producers_wait: bool,
+    pub links: &'a [SlaveLink],
+    pub has_waiting_producers: bool,
     /// The slaves have the last tables of a master that hands over.
-    pub tables_copied: bool,
+    pub metadata_replicated: bool,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum RoleState {
     /// There is no master, or this one has resigned.
     Waiting,
     Slave(Slave),
@@ -54,7 +54,7 @@ struct Slave {
     /// Where the master's log is, and whether it is Java's.
     source: Option<(String, bool)>,
     /// When to ask for that, unless it is linked; `None` while a question is under way.
-    asks_at: Option<Moment>,
+    next_query_at: Option<Moment>,
     is_linked: bool,
     /// Where the master's log ended when the link was made.
     master_end: Option<PhysicalOffset>,
@@ -66,16 +66,16 @@ pub struct Replica {
     mode: ControllerMode,
     address: String,
     min_in_sync: usize,
-    life: i64,
+    incarnation: i64,
     now: Moment,
-    session: Session,
+    session: ControllerSession,
     /// What the Controller has said last.
     assignment: Option<Assignment>,
-    stage: Stage,
+    role_state: RoleState,
     has_had_role: bool,
     /// It will not lead in this epoch or an earlier one, as the Controller was told.
-    spent: Term,
-    in_doubt: bool,
+    spent_epoch: Term,
+    suspects_log_loss: bool,
     /// It does not lead before then.
     promised_until: Moment,
     /// Whether this life has promised that, or only supposes that the last one has.
@@ -83,16 +83,16 @@ pub struct Replica {
     /// What consumers may see.
     confirmed: PhysicalOffset,
     /// How far the log is synced, and since when more has waited for that.
-    synced: (PhysicalOffset, Moment),
+    flush_progress: (PhysicalOffset, Moment),
     /// It is to stop, then at the latest.
-    leaves_at: Option<Moment>,
+    shutdown_deadline: Option<Moment>,
 }
 
 impl Replica {
     /// Of a broker that starts, with what its files say; `seed` tells this life from others.
     pub(in crate::broker) fn new(
         (config, mode): (&Broker, &ControllerMode),
-        (identity, in_doubt): (Option<Identity>, bool),
+        (identity, suspects_log_loss): (Option<Identity>, bool),
         now: Moment,
         seed: u64,
     ) -> Replica {
@@ -100,98 +100,98 @@ impl Replica {
             mode: mode.clone(),
             address: config.client_endpoint(),
             min_in_sync: config.replication.min_in_sync as usize,
-            life: seed.cast_signed(),
+            incarnation: seed.cast_signed(),
             now,
             // Its last life may have promised something with its last breath.
             promised_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
             has_promised: false,
-            session: Session::new((config, mode), identity, now),
+            session: ControllerSession::new((config, mode), identity, now),
             assignment: None,
-            stage: Stage::Waiting,
+            role_state: RoleState::Waiting,
             has_had_role: false,
-            spent: Term(0),
-            in_doubt,
+            spent_epoch: Term(0),
+            suspects_log_loss,
             confirmed: PhysicalOffset(0),
-            synced: (PhysicalOffset(0), now),
-            leaves_at: None,
+            flush_progress: (PhysicalOffset(0), now),
+            shutdown_deadline: None,
         }
     }
 
     /// Everything that follows happens then.
-    pub(in crate::broker) fn elapse(&mut self, now: Moment) {
+    pub(in crate::broker) fn set_time(&mut self, now: Moment) {
         self.now = now;
     }
 
-    pub(super) fn upkeep(&mut self, facts: &Facts<'_>, effects: &mut Vec<Effect>) {
-        let (now, hangs) = (self.now, self.watch_disk(facts.ends, effects));
-        if let Stage::Master(master) = &mut self.stage {
+    pub(super) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
+        let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.ends, effects));
+        if let RoleState::Master(master) = &mut self.role_state {
             // Ours knows whether another one is better off, and asks for it.
-            if hangs && self.session.is_java() && !master.set.agreed().is_empty() {
+            if is_disk_stalled && self.session.is_java() && !master.set.agreed().is_empty() {
                 master.hand_over(now);
             }
-            master.upkeep(now, facts, &self.session, effects);
+            master.tick(now, broker_state, &self.session, effects);
             if master.phase == Phase::Leading {
                 // Slaves may sync before their master does, and it may be elected again without what it had not synced.
-                let at_all = master.set.confirmed().min(facts.durable);
-                self.confirmed = if self.mode.all_ack { at_all } else { facts.ends.written };
+                let replicated_to_all = master.set.confirmed().min(broker_state.durable);
+                self.confirmed = if self.mode.all_ack { replicated_to_all } else { broker_state.ends.written };
             }
-            if master.has_handed_over(now, facts) {
-                self.enter(Stage::Waiting, effects);
+            if master.has_handed_over(now, broker_state) {
+                self.enter_role(RoleState::Waiting, effects);
             }
         }
-        self.find_master(facts.is_linked, effects);
+        self.find_master(broker_state.is_linked, effects);
         let has_caught_up =
-            matches!(self.stage, Stage::Slave(Slave { master_end: Some(end), .. }) if facts.durable >= end);
-        if self.in_doubt && (has_caught_up || self.leads()) {
-            self.in_doubt = false;
-            effects.push(Effect::Save(ReplicaFile::Doubt, None));
+            matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable >= end);
+        if self.suspects_log_loss && (has_caught_up || self.is_leading()) {
+            self.suspects_log_loss = false;
+            effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
         }
-        let heartbeat = self.heartbeat(facts, hangs || !facts.has_room);
-        self.session.upkeep(now, heartbeat, effects);
+        let heartbeat = self.heartbeat(broker_state, is_disk_stalled || !broker_state.has_disk_space);
+        self.session.tick(now, heartbeat, effects);
     }
 
-    fn heartbeat(&mut self, facts: &Facts<'_>, unfit: bool) -> Heartbeat {
+    fn heartbeat(&mut self, broker_state: &BrokerState<'_>, unfit: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
-        self.spent = self.spent.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(facts.newest_epoch) });
+        self.spent_epoch = self.spent_epoch.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(broker_state.newest_epoch) });
         let report = ReplicaReport {
-            life: self.life,
+            life: self.incarnation,
             known_epoch: epoch,
-            spent_epoch: self.spent.0,
-            in_doubt: self.in_doubt,
+            spent_epoch: self.spent_epoch.0,
+            in_doubt: self.suspects_log_loss,
             unfit,
-            stopping: self.leaves_at.is_some() && !is_master,
+            stopping: self.shutdown_deadline.is_some() && !is_master,
             learner: self.mode.is_learner,
         };
         Heartbeat {
             report,
-            log: LogEnd { epoch: facts.last_epoch, end: facts.ends.written },
-            confirmed: self.confirmed.min(facts.ends.written),
-            has_resigned: self.is_named() && !is_master,
-            lacks_master: self.assignment.is_some() && self.named().is_none(),
+            log: LogEnd { epoch: broker_state.last_epoch, end: broker_state.ends.written },
+            confirmed: self.confirmed.min(broker_state.ends.written),
+            has_resigned: self.is_assigned_master() && !is_master,
+            lacks_master: self.assignment.is_some() && self.assigned_master().is_none(),
         }
     }
 
     /// Whether the disk hangs. What has waited for one heartbeat timeout is synced, which may take another.
-    fn watch_disk(&mut self, ends: Ends, effects: &mut Vec<Effect>) -> bool {
-        if ends.flushed != self.synced.0 || ends.flushed == ends.written {
-            self.synced = (ends.flushed, self.now);
+    fn check_disk_stall(&mut self, ends: LogEnds, effects: &mut Vec<Effect>) -> bool {
+        if ends.flushed != self.flush_progress.0 || ends.flushed == ends.written {
+            self.flush_progress = (ends.flushed, self.now);
         }
-        let (waited, timeout) = (self.now.since(self.synced.1), millis(self.mode.heartbeat_timeout));
+        let (waited, timeout) = (self.now.since(self.flush_progress.1), millis(self.mode.heartbeat_timeout));
         if waited > timeout {
-            effects.push(Effect::Sync);
+            effects.push(Effect::FlushLog);
         }
-        waited > 2 * timeout || matches!(self.phase(), Some(Phase::Opening(since)) if self.now.since(since) > timeout)
+        waited > 2 * timeout || matches!(self.phase(), Some(Phase::SavingEpoch(since)) if self.now.since(since) > timeout)
     }
 
     fn find_master(&mut self, is_linked: bool, effects: &mut Vec<Effect>) {
-        let Stage::Slave(slave) = &mut self.stage else { return };
+        let RoleState::Slave(slave) = &mut self.role_state else { return };
         slave.is_linked = is_linked;
-        if slave.asks_at.take_if(|at| !is_linked && self.now >= *at).is_some()
-            && let Some((_, address)) = self.named()
+        if slave.next_query_at.take_if(|at| !is_linked && self.now >= *at).is_some()
+            && let Some((_, address)) = self.assigned_master()
         {
             let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
             self.greeting(false).encode(&mut command.ext);
-            effects.push(Effect::Call(address.to_string(), command, Question::Master(self.term())));
+            effects.push(Effect::Call(address.to_string(), command, ReplicaCall::MasterHaAddress(self.term())));
         }
     }
 
@@ -202,73 +202,73 @@ impl Replica {
     }
 
     /// Another replica of ours asks where the log is, or for a promise; the answer.
-    pub(super) fn greeted(&mut self, other: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
+    pub(super) fn on_greeting(&mut self, peer: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
         // After a restart only the log says that this master was replaced long ago. Java's Controller does not count as the log does.
         let is_under_java = self.session.is_java() && self.assignment.is_some();
-        let newest = if is_under_java { self.term() } else { self.term().max(self.spent) };
-        let promises = other.promise && other.master_epoch >= newest.0 && self.as_master().is_none();
+        let newest = if is_under_java { self.term() } else { self.term().max(self.spent_epoch) };
+        let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
         if promises {
             (self.promised_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
         }
-        if other.master_epoch > self.term().0 {
-            self.hurry();
+        if peer.master_epoch > self.term().0 {
+            self.heartbeat_now();
         }
-        if let (Stage::Master(master), Some(address)) = (&mut self.stage, other.address) {
-            master.greeted(other.broker_id, address);
+        if let (RoleState::Master(master), Some(address)) = (&mut self.role_state, peer.address) {
+            master.record_slave_address(peer.broker_id, address);
         }
         self.greeting(promises)
     }
 
     /// The Controller has news. It is fetched, not believed: a notice may be of any age.
-    pub(super) fn hurry(&mut self) {
-        self.session.hurry(self.now);
+    pub(super) fn heartbeat_now(&mut self) {
+        self.session.heartbeat_now(self.now);
     }
 
-    pub(super) fn saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
-        self.session.saved(file, effects);
+    pub(super) fn on_file_saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
+        self.session.on_file_saved(file, effects);
     }
 
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         now: Now,
-        (question, answer): (Question, Result<Command, String>),
+        (call, response): (ReplicaCall, Result<Command, String>),
         effects: &mut Vec<Effect>,
     ) {
-        let news = match question {
-            Question::Heartbeat(from, sent, _) => self.session.heartbeat_answered(now, (from, sent), answer.ok()),
-            Question::Errand(code, from, sent) => {
-                self.session.errand_answered(now, (code, from, sent), answer, effects)
+        let update = match call {
+            ReplicaCall::Heartbeat(from, sent_at, _) => self.session.on_heartbeat_response(now, (from, sent_at), response.ok()),
+            ReplicaCall::ControllerRequest(code, from, sent_at) => {
+                self.session.on_request_response(now, (code, from, sent_at), response, effects)
             }
-            Question::Alter(term) | Question::Master(term) | Question::Promise(term, ..) if term != self.term() => None,
-            _ => return self.answered_in_role(question, answer.ok(), effects),
+            ReplicaCall::AlterSyncStateSet(term) | ReplicaCall::MasterHaAddress(term) | ReplicaCall::Promise(term, ..) if term != self.term() => None,
+            _ => return self.on_role_response(call, response.ok(), effects),
         };
-        match news {
-            Some(News::Assigned(assignment)) if assignment.epoch >= self.term() => self.obey(assignment, effects),
-            Some(News::Forgotten) => {
-                self.enter(Stage::Waiting, effects);
+        match update {
+            Some(SessionUpdate::Assigned(assignment)) if assignment.epoch >= self.term() => self.apply_assignment(assignment, effects),
+            Some(SessionUpdate::UnknownReplica) => {
+                self.enter_role(RoleState::Waiting, effects);
                 self.assignment = None;
             }
             _ => {}
         }
     }
 
-    fn answered_in_role(&mut self, question: Question, answer: Option<Command>, effects: &mut Vec<Effect>) {
+    fn on_role_response(&mut self, call: ReplicaCall, response: Option<Command>, effects: &mut Vec<Effect>) {
         let term = self.term();
-        match (question, &mut self.stage, answer) {
-            (Question::Alter(_), Stage::Master(master), answer) => {
-                master.alter_answered(self.now, answer, self.session.is_java());
+        match (call, &mut self.role_state, response) {
+            (ReplicaCall::AlterSyncStateSet(_), RoleState::Master(master), response) => {
+                master.on_alter_set_response(self.now, response, self.session.is_java());
             }
-            (Question::Promise(_, slave, sent), Stage::Master(master), answer) => {
-                master.promise_answered(slave, sent, answer.as_ref());
+            (ReplicaCall::Promise(_, slave, sent_at), RoleState::Master(master), response) => {
+                master.on_promise_response(slave, sent_at, response.as_ref());
             }
-            (Question::Master(_), Stage::Slave(slave), answer) => {
-                let source = answer.as_ref().and_then(|answer| source_in(answer, term));
-                let is_promoting = answer.is_some() && source.is_none();
-                slave.asks_at = Some(self.now.plus(if is_promoting { ASK_SOON_MILLIS } else { ASK_AGAIN_MILLIS }));
+            (ReplicaCall::MasterHaAddress(_), RoleState::Slave(slave), response) => {
+                let source = response.as_ref().and_then(|response| parse_ha_source(response, term));
+                let is_promoting = response.is_some() && source.is_none();
+                slave.next_query_at = Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
                 // In a rolling restart it may be the next master within its first second.
                 let releases =
-                    |answer: Command| ReplicaGreeting::decode(&answer.ext).is_ok_and(|master| master.releases);
-                if source.is_some() && !self.has_promised && answer.is_some_and(releases) {
+                    |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
+                if source.is_some() && !self.has_promised && response.is_some_and(releases) {
                     self.promised_until = self.now;
                 }
                 if source.is_some() {
@@ -280,109 +280,109 @@ impl Replica {
         }
     }
 
-    fn obey(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
+    fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
             tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "the Controller has decided");
-            let stage = match master {
+            let role_state = match master {
                 Some((id, _)) if Some(*id) != self.id() => {
-                    Stage::Slave(Slave { asks_at: Some(self.now), ..Slave::default() })
+                    RoleState::Slave(Slave { next_query_at: Some(self.now), ..Slave::default() })
                 }
-                Some((id, _)) if self.accepts(&assignment) => {
-                    let set = SyncSet::new(*id, millis(self.mode.slave_patience), self.min_in_sync);
-                    Stage::Master(Box::new(Master::new(*id, epoch, set)))
+                Some((id, _)) if self.accepts_election(&assignment) => {
+                    let set = SyncStateTracker::new(*id, millis(self.mode.slave_patience), self.min_in_sync);
+                    RoleState::Master(Box::new(Master::new(*id, epoch, set)))
                 }
-                _ => Stage::Waiting,
+                _ => RoleState::Waiting,
             };
-            self.enter(stage, effects);
+            self.enter_role(role_state, effects);
         }
-        if let Stage::Master(master) = &mut self.stage {
-            master.confirm(self.now, assignment.clone());
+        if let RoleState::Master(master) = &mut self.role_state {
+            master.apply_assignment(self.now, assignment.clone());
         }
         self.assignment = Some(assignment);
     }
 
     /// Whether this life was elected: an earlier one may have had more in its log, or have written in that epoch.
-    fn accepts(&self, assignment: &Assignment) -> bool {
-        let is_meant = match self.session.is_java() {
+    fn accepts_election(&self, assignment: &Assignment) -> bool {
+        let is_this_incarnation = match self.session.is_java() {
             true => self.assignment.is_some(),
-            false => assignment.master_life == Some(self.life) && assignment.epoch > self.spent,
+            false => assignment.master_incarnation == Some(self.incarnation) && assignment.epoch > self.spent_epoch,
         };
-        is_meant && self.leaves_at.is_none()
+        is_this_incarnation && self.shutdown_deadline.is_none()
     }
 
-    fn enter(&mut self, stage: Stage, effects: &mut Vec<Effect>) {
+    fn enter_role(&mut self, role_state: RoleState, effects: &mut Vec<Effect>) {
         if self.as_master().is_some() {
-            effects.push(Effect::StepsDown { term: self.term(), has_led: self.leads() });
+            effects.push(Effect::StepDown { term: self.term(), has_led: self.is_leading() });
         }
-        self.has_had_role |= matches!(stage, Stage::Slave(_));
-        (self.stage, self.confirmed) = (stage, PhysicalOffset(0));
+        self.has_had_role |= matches!(role_state, RoleState::Slave(_));
+        (self.role_state, self.confirmed) = (role_state, PhysicalOffset(0));
         effects.push(Effect::Follow);
     }
 
     /// The broker is to stop: a master hands over.
-    pub(super) fn leave(&mut self) {
-        self.leaves_at.get_or_insert(self.now.plus(LEAVE_MILLIS));
-        if let Stage::Master(master) = &mut self.stage {
+    pub(super) fn begin_shutdown(&mut self) {
+        self.shutdown_deadline.get_or_insert(self.now.plus(SHUTDOWN_TIMEOUT_MILLIS));
+        if let RoleState::Master(master) = &mut self.role_state {
             master.hand_over(self.now);
         }
     }
 
     /// The broker ends now.
-    pub(super) fn give_up(&mut self, effects: &mut Vec<Effect>) {
-        self.leaves_at = Some(self.now);
-        self.enter(Stage::Waiting, effects);
+    pub(super) fn finish_shutdown(&mut self, effects: &mut Vec<Effect>) {
+        self.shutdown_deadline = Some(self.now);
+        self.enter_role(RoleState::Waiting, effects);
     }
 
     /// Whether a broker that is to stop has nothing more to wait for.
     #[must_use]
-    pub fn has_left(&self) -> bool {
-        let is_replaced = !self.is_named() || self.as_master().is_none() && self.session.leader().is_none();
-        self.leaves_at.is_some_and(|at| self.now >= at || is_replaced)
+    pub fn is_ready_to_stop(&self) -> bool {
+        let is_replaced = !self.is_assigned_master() || self.as_master().is_none() && self.session.leader().is_none();
+        self.shutdown_deadline.is_some_and(|at| self.now >= at || is_replaced)
     }
 
     /// The log is its own from there on.
-    pub(super) fn led(&mut self, start: PhysicalOffset) {
-        if let Stage::Master(master) = &mut self.stage {
-            (master.phase, master.start) = (Phase::Opening(self.now), start);
+    pub(super) fn on_log_promoted(&mut self, start: PhysicalOffset) {
+        if let RoleState::Master(master) = &mut self.role_state {
+            (master.phase, master.start) = (Phase::SavingEpoch(self.now), start);
         }
     }
 
     /// The first record of an epoch was appended; whether it leads because of that.
-    pub(super) fn marked(&mut self, term: Term) -> bool {
-        let is_awaited = term == self.term() && self.phase() == Some(Phase::Marking);
-        if let (true, Stage::Master(master)) = (is_awaited, &mut self.stage) {
+    pub(super) fn on_marker_appended(&mut self, term: Term) -> bool {
+        let is_awaited = term == self.term() && self.phase() == Some(Phase::AppendingMarker);
+        if let (true, RoleState::Master(master)) = (is_awaited, &mut self.role_state) {
             (master.phase, self.has_had_role) = (Phase::Leading, true);
         }
         is_awaited
     }
 
     /// The log agrees with the master's, which ended there.
-    pub(in crate::broker) fn compared(&mut self, term: Term, end: PhysicalOffset) {
-        if let (true, Stage::Slave(slave)) = (self.follows_in(term), &mut self.stage) {
+    pub(in crate::broker) fn on_log_compared(&mut self, term: Term, end: PhysicalOffset) {
+        if let (true, RoleState::Slave(slave)) = (self.is_following_in(term), &mut self.role_state) {
             slave.master_end = Some(end);
         }
     }
 
     /// The master says that consumers may see the log up to there.
-    pub(super) fn confirm(&mut self, end: PhysicalOffset) {
+    pub(super) fn set_confirm_offset(&mut self, end: PhysicalOffset) {
         self.confirmed = end;
     }
 
     pub(in crate::broker) fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let role = match &self.stage {
-            Stage::Waiting => None,
-            Stage::Slave(slave) => slave.asks_at.filter(|_| !slave.is_linked),
-            Stage::Master(master) => master.next_deadline(written),
+        let role = match &self.role_state {
+            RoleState::Waiting => None,
+            RoleState::Slave(slave) => slave.next_query_at.filter(|_| !slave.is_linked),
+            RoleState::Master(master) => master.next_deadline(written),
         };
-        let ahead = [Some(self.promised_until), self.leaves_at].into_iter().flatten().filter(|at| *at > self.now);
-        ahead.chain(role).chain(self.session.next_deadline()).min()
+        let future_deadlines = [Some(self.promised_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
+        future_deadlines.chain(role).chain(self.session.next_deadline()).min()
     }
 }
 
 /// Where the master of this epoch has its log, and whether it is Java's; none while whoever answers is not that master.
-fn source_in(answer: &Command, term: Term) -> Option<(String, bool)> {
-    let address = ExchangeHaInfo::decode(&answer.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
-    let epoch = ReplicaGreeting::decode(&answer.ext).ok().map(|greeting| Term(greeting.master_epoch));
+fn parse_ha_source(response: &Command, term: Term) -> Option<(String, bool)> {
+    let address = ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
+    let epoch = ReplicaGreeting::decode(&response.ext).ok().map(|greeting| Term(greeting.master_epoch));
     epoch.is_none_or(|epoch| epoch == term).then(|| (address.to_owned(), epoch.is_none()))
 }

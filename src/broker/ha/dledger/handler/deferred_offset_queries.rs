@@ -8,66 +8,66 @@ use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::dledger::deferred_queries::{Early, Question, not_known};
+use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, commit_unknown_error};
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment};
-use crate::protocol::requests::Needs;
+use crate::protocol::requests::Requirement;
 
 impl Core {
     /// Answers questions that have waited, all of them or those that have waited too long.
-    pub(in crate::broker) fn answer_early(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.early.is_empty() {
+    pub(in crate::broker) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        if self.deferred_queries.is_empty() {
             return;
         }
-        if self.leadership.knows_ends(&self.turn) {
-            for Question { to, client, command, .. } in self.early.take_all() {
-                self.request(now, to, &client, command, actions);
+        if self.ha.knows_max_offsets(&self.turn) {
+            for DeferredQuery { to, client, command, .. } in self.deferred_queries.take_all() {
+                self.handle_request(now, to, &client, command, actions);
             }
         }
-        while let Some(Question { to, .. }) = self.early.pop_expired(self.turn.time.steady) {
-            actions.push(Action::Reply { to, response: not_known().to_response() });
+        while let Some(DeferredQuery { to, .. }) = self.deferred_queries.pop_expired(self.turn.time.steady) {
+            actions.push(Action::Reply { to, response: commit_unknown_error().to_response() });
         }
     }
 }
 
 impl Leadership {
     /// Whether the first record of the present term is shown, and with it all that was committed before.
-    fn knows_ends(&self, turn: &Turn) -> bool {
+    fn knows_max_offsets(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
-            return !replica.leads() || replica.shows_all(turn.view.dispatched());
+            return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
         let Some(member) = &self.log.member else { return true };
         let (term, leader) = (member.raft_status().term, member.raft_status().leader);
-        let is_in_touch = if leader == Some(member.me()) { member.is_sure_to_lead() } else { leader.is_some() };
+        let has_current_leader = if leader == Some(member.me()) { member.has_leader_lease() } else { leader.is_some() };
         let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == term.0);
-        is_in_touch && epoch.is_some_and(|epoch| turn.view.dispatched() > epoch.start)
+        has_current_leader && epoch.is_some_and(|epoch| turn.view.dispatched() > epoch.start)
     }
 }
 
 /// Whether the question is about the end of a queue that may be another one here than in the group.
-pub(crate) fn is_early(
+pub(crate) fn must_defer_query(
     consumption: &Consumption,
     leadership: &Leadership,
     turn: &Turn,
-    needs: Needs,
+    needs: Requirement,
     command: &Command,
 ) -> bool {
     if !turn.config.is_elected() {
         return false;
     }
-    let is_about_ends = match needs {
-        Needs::Ends => true,
-        Needs::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
+    let needs_max_offset = match needs {
+        Requirement::Ends => true,
+        Requirement::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
             consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
         }),
         _ => false,
     };
-    is_about_ends && !leadership.knows_ends(turn)
+    needs_max_offset && !leadership.knows_max_offsets(turn)
 }
 
-/// When [`Core::answer_early`] has something to do.
-pub(in crate::broker) fn early_deadline(leadership: &Leadership, early: &Early, turn: &Turn) -> Option<Moment> {
-    let deadline = early.next_deadline()?;
-    Some(if leadership.knows_ends(turn) { Moment(0) } else { deadline })
+/// When [`Core::process_deferred_queries`] has something to do.
+pub(in crate::broker) fn deferred_queries_deadline(leadership: &Leadership, deferred_queries: &DeferredQueries, turn: &Turn) -> Option<Moment> {
+    let deadline = deferred_queries.next_deadline()?;
+    Some(if leadership.knows_max_offsets(turn) { Moment(0) } else { deadline })
 }

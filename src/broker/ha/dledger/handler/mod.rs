@@ -10,22 +10,22 @@ use smallvec::smallvec;
 
 use super::{MARKER_TOPIC, Member, PENDING_MAX, RaftStatus};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::{Turn, first_role};
+use crate::broker::engine::context::{Turn, initial_role};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::resume_delays;
-use crate::broker::ha::dledger::handler::metadata::{forget_changes, inherit_topics};
-use crate::broker::ha::dledger::handler::offsets::{log_offsets, offsets_deadline};
+use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
+use crate::broker::ha::dledger::handler::offsets::{append_changed_offsets, offsets_deadline};
 use crate::broker::metadata::Catalogue;
-use crate::broker::responses::Answers;
-use crate::broker::responses::handler::Safer;
+use crate::broker::responses::PendingResponses;
+use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::config::{Dledger, Role};
 use crate::protocol::ids::{BrokerId, Millis, Moment, Now, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Term};
-use crate::protocol::requests::Needs;
-use crate::quorum::{Effect, Extent};
+use crate::protocol::requests::Requirement;
+use crate::quorum::{Effect, LogExtent};
 use crate::raft::Event;
 use crate::replication::progress::{Replica, SessionId};
 use crate::store::{Append, AppendError, Appended};
@@ -37,11 +37,11 @@ pub(in crate::broker) fn member_of(replica: Replica) -> Option<MemberId> {
 
 impl Core {
     /// Everything that follows happens then; what the wall clock says.
-    pub(in crate::broker) fn elapse(&mut self, now: Now) -> Millis {
+    pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
         self.turn.time = now;
-        self.leadership.log.elapse(now.steady);
-        if let Some(replica) = &mut self.leadership.replica {
-            replica.elapse(now.steady);
+        self.ha.log.set_time(now.steady);
+        if let Some(replica) = &mut self.ha.replica {
+            replica.set_time(now.steady);
         }
         now.wall
     }
@@ -49,52 +49,52 @@ impl Core {
     /// When Raft has something to do.
     #[must_use]
     pub fn member_deadline(&self) -> Option<Moment> {
-        let member = self.leadership.log.member.as_ref()?;
-        let leaves = self.leadership.leaving.map_or(Moment(i64::MAX), |leaving| leaving.until);
-        Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.leadership)).min(leaves))
+        let member = self.ha.log.member.as_ref()?;
+        let shutdown_deadline = self.ha.leaving.map_or(Moment(i64::MAX), |leaving| leaving.deadline);
+        Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
     }
 
     /// Something has happened to the member.
     pub(in crate::broker) fn raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
         let (extent, mut effects) = (extent(&self.turn), Vec::new());
-        self.leadership.log.hear(extent, event, &mut effects);
-        self.obey(now, effects, actions);
+        self.ha.log.handle_event(extent, event, &mut effects);
+        self.apply_quorum_effects(now, effects, actions);
     }
 
     /// What time has brought, and what became of the way to the lead.
-    pub(in crate::broker) fn keep_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.leadership.log.member.is_none() {
+    pub(in crate::broker) fn tick_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        if self.ha.log.member.is_none() {
             return;
         }
         let mut effects = Vec::new();
-        self.leadership.log.upkeep(extent(&self.turn), &mut effects);
-        self.obey(now, std::mem::take(&mut effects), actions);
-        log_offsets(&mut self.consumption, &mut self.leadership, &self.turn, now, actions);
+        self.ha.log.tick(extent(&self.turn), &mut effects);
+        self.apply_quorum_effects(now, std::mem::take(&mut effects), actions);
+        append_changed_offsets(&mut self.consumption, &mut self.ha, &self.turn, now, actions);
         if let Some(config) = &self.turn.config.dledger {
-            self.leadership.log.wish(extent(&self.turn), config, &mut effects);
+            self.ha.log.reconcile(extent(&self.turn), config, &mut effects);
         }
-        self.obey(now, effects, actions);
+        self.apply_quorum_effects(now, effects, actions);
     }
 
-    fn obey(&mut self, now: Millis, effects: Vec<Effect>, actions: &mut Vec<Action>) {
+    fn apply_quorum_effects(&mut self, now: Millis, effects: Vec<Effect>, actions: &mut Vec<Action>) {
         for effect in effects {
             match effect {
-                Effect::Save { hard } => actions.push(Action::SaveState { hard }),
-                Effect::Send { to, message } => actions.push(Action::Post { to, message }),
-                Effect::Commit { end } => self.committed(end, actions),
+                Effect::Save { hard_state: hard } => actions.push(Action::SaveRaftState { hard_state: hard }),
+                Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
+                Effect::Commit { end } => self.on_committed(end, actions),
                 Effect::StepsDown { term, has_led } => self.step_down(now, (term, has_led), actions),
                 Effect::Elected { term } => {
                     tracing::info!(broker = %self.turn.identity, %term, "elected");
-                    actions.push(Action::FollowMember { term, leader: None, requests: None });
+                    actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
                 Effect::Follows { term, leader } => {
-                    let named = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.turn.identity, %term, leader = ?named, "follows");
-                    self.leadership.replicas.following = None;
-                    actions.push(Action::FollowMember { term, leader, requests: None });
+                    let leader_name = leader.map(|leader| leader.to_string());
+                    tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "follows");
+                    self.ha.links.following = None;
+                    actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
-                Effect::Mark { term, text } => actions.push(marker(&self.turn, term, text)),
-                Effect::Leads { term } => self.lead_group(now, term, actions),
+                Effect::Mark { term, text } => actions.push(append_marker_action(&self.turn, term, text)),
+                Effect::Leads { term } => self.become_master(now, term, actions),
                 Effect::Members { membership } => {
                     tracing::info!(broker = %self.turn.identity, ?membership, "the members of the group have changed");
                 }
@@ -110,55 +110,55 @@ impl Core {
         (term, has_led): (Term, bool),
         actions: &mut Vec<Action>,
     ) {
-        actions.push(Action::FollowLog);
-        forget_changes(&mut self.catalogue, now);
-        self.refuse_waiting(&self.leadership.not_leader(&self.turn), actions);
+        actions.push(Action::BecomeFollower);
+        discard_pending_changes(&mut self.metadata, now);
+        self.fail_waiters(&self.ha.not_leader_error(&self.turn), actions);
         if !has_led {
             return;
         }
-        match self.leadership.replicas.leaves_at {
+        match self.ha.links.shutdown_deadline {
             Some(_) => tracing::info!(broker = %self.turn.identity, %term, "leads no more, as it stops"),
             None => tracing::warn!(broker = %self.turn.identity, %term, "leads no more"),
         }
-        self.release_waiting(actions);
-        self.consumption.offsets.log_changes(false);
-        self.pops.end_tenure(&self.turn, actions);
+        self.release_waiters(actions);
+        self.consumption.offsets.set_change_logging(false);
+        self.pop.stop_service(&self.turn, actions);
         self.clients.locks.clear();
-        self.schedule.delays.restart();
-        let (role, id) = first_role(&self.turn.config);
-        self.turn.becomes(role, self.leadership.replica().and_then(|replica| replica.id()).unwrap_or(id));
-        actions.push(Action::Announce);
+        self.schedule.delays.rewind_to_durable();
+        let (role, id) = initial_role(&self.turn.config);
+        self.turn.set_role(role, self.ha.replica().and_then(|replica| replica.id()).unwrap_or(id));
+        actions.push(Action::RegisterTopics);
     }
 
     /// The marker is in the log, or not.
-    pub(in crate::broker) fn marked(
+    pub(in crate::broker) fn on_term_marker_appended(
         &mut self,
         now: Millis,
-        marked: Term,
+        term: Term,
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
         let result = result.map(|appended| appended.end).map_err(|error| error.to_string());
         let (extent, mut effects) = (extent(&self.turn), Vec::new());
-        self.leadership.log.marked(extent, marked, result, &mut effects);
-        self.obey(now, effects, actions);
+        self.ha.log.on_marker_appended(extent, term, result, &mut effects);
+        self.apply_quorum_effects(now, effects, actions);
     }
 
     /// A master from now on, with the tables that the members have agreed on.
-    pub(in crate::broker) fn lead_group(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
-        self.turn.becomes(Role::SyncMaster, BrokerId::MASTER);
+    pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
+        self.turn.set_role(Role::SyncMaster, BrokerId::MASTER);
         tracing::info!(broker = %self.turn.identity, %term, "leads its group");
-        if self.leadership.in_group().is_some() {
-            inherit_topics(&mut self.catalogue, &self.turn, now);
-            self.consumption.offsets.log_changes(true);
+        if self.ha.dledger_member().is_some() {
+            recreate_topics_from_queues(&mut self.metadata, &self.turn, now);
+            self.consumption.offsets.set_change_logging(true);
         }
-        self.schedule.delays.restart();
-        resume_delays(&mut self.schedule, &self.leadership, &self.turn);
-        actions.push(Action::Announce);
+        self.schedule.delays.rewind_to_durable();
+        resume_delays(&mut self.schedule, &self.ha, &self.turn);
+        actions.push(Action::RegisterTopics);
     }
 
     /// A follower has made its link anew: it may have lost what it had, and says so itself.
-    pub(in crate::broker) fn linked(
+    pub(in crate::broker) fn on_follower_connected(
         &mut self,
         now: Millis,
         replica: Replica,
@@ -166,28 +166,28 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         if let (Some(member), Some(term)) = (member_of(replica), term) {
-            self.raft_event(now, Event::Linked { member, term }, actions);
+            self.raft_event(now, Event::LinkOpened { member, term }, actions);
         }
     }
 
     /// The own link stands, and the leader's log ended there.
-    pub(in crate::broker) fn compared(
+    pub(in crate::broker) fn on_log_compared(
         &mut self,
         now: Millis,
         term: Term,
         end: PhysicalOffset,
         actions: &mut Vec<Action>,
     ) {
-        if let Some(replica) = &mut self.leadership.replica {
-            replica.compared(term, end);
+        if let Some(replica) = &mut self.ha.replica {
+            replica.on_log_compared(term, end);
         }
         self.raft_event(now, Event::Following { term, end }, actions);
     }
 
     /// A follower's link has said something.
-    pub(in crate::broker) fn matched(&mut self, now: Millis, session: SessionId, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn on_follower_ack(&mut self, now: Millis, session: SessionId, actions: &mut Vec<Action>) {
         // A link that was made anew says what is true now, whatever the one before it still brings.
-        let newest = self.leadership.log.progress.newest_of(session).filter(|(newest, _)| *newest == session);
+        let newest = self.ha.log.progress.newest_session_of_replica(session).filter(|(newest, _)| *newest == session);
         let Some((_, session)) = newest else { return };
         let (Some(member), Some(term)) = (member_of(session.replica), session.term) else { return };
         let event = Event::Matched { member, term, end: session.acknowledged };
@@ -195,18 +195,18 @@ impl Core {
     }
 
     /// The own log is that of the leader of this term, up to its end.
-    pub(in crate::broker) fn verified(&mut self, now: Millis, link: Option<Term>, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn on_log_verified(&mut self, now: Millis, link_term: Option<Term>, actions: &mut Vec<Action>) {
         let end = self.turn.view.log_range().1;
-        let (Some(member), Some(term)) = (&self.leadership.log.member, link) else { return };
+        let (Some(member), Some(term)) = (&self.ha.log.member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };
         self.raft_event(now, event, actions);
     }
 
     /// The group has everything below.
-    pub(in crate::broker) fn committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn on_committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
         actions.push(Action::Commit { end });
-        self.log_is_safer(Safer::Committed(end), actions);
-        self.schedule.delays.flushed(end);
+        self.on_durability_advanced(DurabilityAdvanced::Committed(end), actions);
+        self.schedule.delays.on_flushed(end);
     }
 
     /// Other voters in `dLegerPeers`: the leader takes one step, or says why not. Elsewhere only the addresses change.
@@ -216,9 +216,9 @@ impl Core {
         config: Option<&Dledger>,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
-        let (Some(member), Some(config)) = (&self.leadership.log.member, config) else { return Ok(()) };
+        let (Some(member), Some(config)) = (&self.ha.log.member, config) else { return Ok(()) };
         let refused = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
-        let Some(change) = member.voters_step(config).map_err(refused)? else { return Ok(()) };
+        let Some(change) = member.next_voter_change(config).map_err(refused)? else { return Ok(()) };
         tracing::info!(broker = %self.turn.identity, ?change, "an operator changes the members of the group");
         self.raft_event(now, Event::Change { change }, actions);
         Ok(())
@@ -227,13 +227,13 @@ impl Core {
 
 impl Leadership {
     /// Takes part in a DLedger group from now on.
-    pub fn take_part(&mut self, member: Member) {
+    pub fn join_group(&mut self, member: Member) {
         self.log.member = Some(member);
     }
 
     /// Its part in its DLedger group.
     #[must_use]
-    pub fn in_group(&self) -> Option<&Member> {
+    pub fn dledger_member(&self) -> Option<&Member> {
         self.log.member.as_ref()
     }
 
@@ -245,32 +245,32 @@ impl Leadership {
 
     /// Whether what a link brings belongs into the log: a link of the present term, within a DLedger group.
     #[must_use]
-    pub fn follows_in(&self, link: Option<Term>) -> bool {
+    pub fn is_following_in(&self, link_term: Option<Term>) -> bool {
         if let Some(replica) = self.replica() {
-            return link.is_some_and(|term| replica.follows_in(term));
+            return link_term.is_some_and(|term| replica.is_following_in(term));
         }
-        match (&self.log.member, link) {
+        match (&self.log.member, link_term) {
             (None, None) => true,
-            (Some(member), Some(term)) => member.follows_in(term),
+            (Some(member), Some(term)) => member.is_following_in(term),
             _ => false,
         }
     }
 
     /// A message that was appended while this member led, and is not its to answer for now, is as good as not appended.
-    pub(in crate::broker) fn as_led(
+    pub(in crate::broker) fn check_still_leader(
         &self,
         turn: &Turn,
         result: Result<Appended, AppendError>,
     ) -> Result<Appended, Error> {
         match &self.log.member {
-            Some(member) if !member.leads() => Err(self.not_leader(turn)),
-            None if self.replica().is_some_and(|replica| !replica.leads()) => Err(self.not_leader(turn)),
+            Some(member) if !member.is_leader() => Err(self.not_leader_error(turn)),
+            None if self.replica().is_some_and(|replica| !replica.is_leading()) => Err(self.not_leader_error(turn)),
             _ => result.map_err(Error::Append),
         }
     }
 
     /// Who leads instead, as far as known.
-    pub(in crate::broker) fn not_leader(&self, turn: &Turn) -> Error {
+    pub(in crate::broker) fn not_leader_error(&self, turn: &Turn) -> Error {
         if let Some(replica) = self.replica() {
             return Error::NotMaster { broker: turn.identity.name.clone(), status: replica.status().to_string() };
         }
@@ -287,37 +287,37 @@ impl Leadership {
 }
 
 /// Appends the first record of a term.
-pub(in crate::broker) fn marker(turn: &Turn, term: Term, text: String) -> Action {
+pub(in crate::broker) fn append_marker_action(turn: &Turn, term: Term, text: String) -> Action {
     let message = system_message(MARKER_TOPIC, turn.time.wall, turn.store_host(), String::new(), text.into());
-    Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Marker { term } }
+    Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::TermMarker { term } }
 }
 
 /// The log as its group has to know it.
-fn extent(turn: &Turn) -> Extent {
+fn extent(turn: &Turn) -> LogExtent {
     let end = turn.view.log_range().1;
-    Extent { end, durable: turn.durable(), has_room: turn.view.has_room() }
+    LogExtent { end, durable: turn.durable_offset(), has_disk_space: turn.view.has_disk_space() }
 }
 
 /// Refuses what only a leader may do that is sure to be the only one.
-pub(in crate::broker) fn check_member(
+pub(in crate::broker) fn check_leadership(
     catalogue: &Catalogue,
     leadership: &Leadership,
-    answers: &Answers,
+    responses: &PendingResponses,
     turn: &Turn,
-    needs: Needs,
+    needs: Requirement,
 ) -> Result<(), Error> {
-    if !matches!(needs, Needs::Write | Needs::GiveBack | Needs::Tables | Needs::Lock) {
+    if !matches!(needs, Requirement::Write | Requirement::GiveBack | Requirement::Tables | Requirement::Lock) {
         return Ok(());
     }
     if leadership.is_fenced(turn) {
-        return Err(leadership.not_leader(turn));
+        return Err(leadership.not_leader_error(turn));
     }
     let Some(member) = &leadership.log.member else { return Ok(()) };
-    if !(member.is_sure_to_lead()) {
-        return Err(leadership.not_leader(turn));
+    if !(member.has_leader_lease()) {
+        return Err(leadership.not_leader_error(turn));
     }
-    let is_full = answers.waiters.len() >= PENDING_MAX || catalogue.tables.is_full();
-    if is_full && needs != Needs::Lock {
+    let is_full = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
+    if is_full && needs != Requirement::Lock {
         let reason =
             format!("{PENDING_MAX} messages or changes of tables wait to be committed by the group, try again");
         return Err(Error::Busy { reason });

@@ -32,13 +32,13 @@ use crate::protocol::topic_name;
 use crate::store::Append;
 
 /// Milliseconds from one record to the next.
-const PAUSE_MILLIS: i64 = 500;
+const RECORD_INTERVAL_MILLIS: i64 = 500;
 
 /// Bytes of one record, about; more follows at once in another one.
-const RECORD_BYTES: usize = 32 << 10;
+const RECORD_BYTES_TARGET: usize = 32 << 10;
 
 /// What has changed goes into the log.
-pub(super) fn log_offsets(
+pub(super) fn append_changed_offsets(
     consumption: &mut Consumption,
     leadership: &mut Leadership,
     turn: &Turn,
@@ -48,17 +48,17 @@ pub(super) fn log_offsets(
     if leadership.log.member.is_none() {
         return;
     }
-    hold_dispatched(consumption, turn);
+    advance_offsets_position(consumption, turn);
     let host = turn.store_host();
     let Some(member) = &leadership.log.member else { return };
-    if !member.is_sure_to_lead() || turn.time.steady < leadership.offsets_at || !consumption.offsets.is_unlogged() {
+    if !member.has_leader_lease() || turn.time.steady < leadership.next_offsets_record_at || !consumption.offsets.has_unlogged() {
         return;
     }
-    let table = consumption.offsets.take_unlogged(RECORD_BYTES);
+    let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
     // Who leaves has no next turn.
-    let goes_on = consumption.offsets.is_unlogged() || leadership.leaving.is_some();
-    let pause = if goes_on { 0 } else { PAUSE_MILLIS };
-    leadership.offsets_at = turn.time.steady.plus(pause);
+    let has_more = consumption.offsets.has_unlogged() || leadership.leaving.is_some();
+    let pause = if has_more { 0 } else { RECORD_INTERVAL_MILLIS };
+    leadership.next_offsets_record_at = turn.time.steady.plus(pause);
     let body = json::to_java(&table_to_file(&table));
     let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
     let messages = Append { messages: smallvec![message] };
@@ -66,26 +66,26 @@ pub(super) fn log_offsets(
 }
 
 /// What is dispatched was applied before anything else happens.
-pub(super) fn hold_dispatched(consumption: &mut Consumption, turn: &Turn) {
-    consumption.offsets.hold_log_to(consumption.offsets.position().max(Some(turn.view.dispatched())));
+pub(super) fn advance_offsets_position(consumption: &mut Consumption, turn: &Turn) {
+    consumption.offsets.set_log_position(consumption.offsets.log_position().max(Some(turn.view.dispatched())));
 }
 
 /// Their record was not written.
-pub(in crate::broker) fn log_offsets_again(
+pub(in crate::broker) fn retry_offsets_append(
     consumption: &mut Consumption,
     leadership: &mut Leadership,
     turn: &Turn,
     table: &OffsetTable,
 ) {
-    consumption.offsets.log_again(table);
-    leadership.offsets_at = turn.time.steady.plus(PAUSE_MILLIS);
+    consumption.offsets.requeue_unlogged(table);
+    leadership.next_offsets_record_at = turn.time.steady.plus(RECORD_INTERVAL_MILLIS);
 }
 
 /// When the next record is due.
 pub(super) fn offsets_deadline(consumption: &Consumption, leadership: &Leadership) -> Moment {
     let due =
-        leadership.log.member.as_ref().filter(|member| member.is_sure_to_lead() && consumption.offsets.is_unlogged());
-    due.map_or(Moment(i64::MAX), |_| leadership.offsets_at)
+        leadership.log.member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
+    due.map_or(Moment(i64::MAX), |_| leadership.next_offsets_record_at)
 }
 
 /// A record that is committed, or was found in the own log; `false` when it is none of these.
@@ -100,7 +100,7 @@ pub(super) fn apply_offsets(
     if record.topic != topic_name::DLEDGER_OFFSETS {
         return false;
     }
-    if consumption.offsets.holds(start) || leadership.log.member.as_ref().is_some_and(Member::leads) {
+    if consumption.offsets.has_applied(start) || leadership.log.member.as_ref().is_some_and(Member::is_leader) {
         return true;
     }
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
@@ -114,11 +114,11 @@ pub(super) fn apply_offsets(
 
 /// How much of the log, which ends at `end`, the file's table holds. Java and older releases write the file without saying so: what the log says
 /// is older then. Without a file all of it counts.
-pub(super) fn offsets_held(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
-    let is_lost = consumption.offsets.iter().next().is_none();
-    let held = consumption.offsets.position().unwrap_or(if is_lost { PhysicalOffset(0) } else { end }).min(end);
-    consumption.offsets.hold_log_to(Some(held));
-    held
+pub(super) fn init_offsets_position(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
+    let is_empty = consumption.offsets.iter().next().is_none();
+    let position = consumption.offsets.log_position().unwrap_or(if is_empty { PhysicalOffset(0) } else { end }).min(end);
+    consumption.offsets.set_log_position(Some(position));
+    position
 }
 
 #[cfg(test)]
@@ -127,17 +127,17 @@ mod tests {
     use crate::broker::engine::core::Core;
     use crate::broker::testing::Bench;
     use crate::protocol::ids::Now;
-    use crate::quorum::testing::alone;
+    use crate::quorum::testing::single_voter_leader;
 
     #[test]
-    fn a_leader_that_leaves_waits_for_no_turn() {
+    fn stopping_leader_appends_offsets_without_delay() {
         let mut bench = Bench::new();
-        (bench.machine.core.leadership.log, _) = alone(bench.now.steady);
-        bench.machine.core.consumption.offsets.log_changes(true);
+        (bench.machine.core.ha.log, _) = single_voter_leader(bench.now.steady);
+        bench.machine.core.consumption.offsets.set_change_logging(true);
         let mut offset = 0;
         let mut is_logged = |core: &mut Core, now: Now| {
             offset += 1;
-            core.elapse(now);
+            core.set_time(now);
             core.consumption.offsets.commit(
                 now.wall,
                 "t",
@@ -146,13 +146,13 @@ mod tests {
                 crate::protocol::ids::QueueOffset(offset),
             );
             let mut actions = Vec::new();
-            log_offsets(&mut core.consumption, &mut core.leadership, &core.turn, now.wall, &mut actions);
+            append_changed_offsets(&mut core.consumption, &mut core.ha, &core.turn, now.wall, &mut actions);
             matches!(actions[..], [Action::Append { then: AfterAppend::Offsets { .. }, .. }])
         };
         let (core, now) = (&mut bench.machine.core, bench.now);
-        assert_eq!([0, 10, PAUSE_MILLIS].map(|after| is_logged(core, now.plus(after))), [true, false, true]);
-        let now = now.plus(PAUSE_MILLIS + 10);
-        core.leave_group(now);
+        assert_eq!([0, 10, RECORD_INTERVAL_MILLIS].map(|after| is_logged(core, now.plus(after))), [true, false, true]);
+        let now = now.plus(RECORD_INTERVAL_MILLIS + 10);
+        core.begin_ha_shutdown(now);
         // The second one was still waiting to be heard when the broker was told to stop.
         assert_eq!([0, 10].map(|after| is_logged(core, now.plus(after))), [true, true]);
     }

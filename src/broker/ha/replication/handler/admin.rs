@@ -7,8 +7,8 @@ use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::follow_master;
-use crate::broker::ha::controller_mode::handler::greet_replica;
-use crate::broker::responses::Answers;
+use crate::broker::ha::controller_mode::handler::handle_replica_greeting;
+use crate::broker::responses::PendingResponses;
 use crate::config::Role;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
 use crate::protocol::body::stats::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
@@ -20,9 +20,9 @@ use crate::protocol::ids::PhysicalOffset;
 impl Leadership {
     /// Where this master is.
     pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
-        let (ha, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
+        let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
         ExchangeHaInfo {
-            master_ha_address: Some(&ha),
+            master_ha_address: Some(&ha_address),
             master_flush_offset: Some(self.initial_end),
             master_address: Some(&address),
         }
@@ -39,23 +39,23 @@ impl Leadership {
             epoch: epoch.number,
             start_offset: epoch.start.0,
         };
-        let mut answer = ok_json(&EpochEntryCache {
+        let mut response = ok_json(&EpochEntryCache {
             broker_id: turn.identity.id.0,
             broker_name: turn.identity.name.clone(),
             cluster_name: turn.identity.cluster.clone(),
             epoch_list: epochs.iter().zip(ends).map(entry).collect(),
             max_offset: end.0,
         });
-        let ha = turn.config.ha_endpoint();
-        EpochCacheResponse { ha_server_address: Some(&ha) }.encode(&mut answer.ext);
-        answer
+        let ha_address = turn.config.ha_endpoint();
+        EpochCacheResponse { ha_server_address: Some(&ha_address) }.encode(&mut response.ext);
+        response
     }
 
     /// Sets what a slave shows as its master's flushed end; a master has none and takes the request without effect, as in Java.
     pub(crate) fn reset_master_flush_offset(&mut self, turn: &Turn, command: &Command) -> Result<Command, Error> {
         let header = ResetMasterFlushOffsetRequest::decode(&command.ext)?;
         if turn.role == Role::Slave {
-            self.replicas.master_flushed = header.master_flush_offset;
+            self.links.master_flushed = header.master_flush_offset;
         }
         Ok(ok())
     }
@@ -63,46 +63,46 @@ impl Leadership {
     /// How replication is doing.
     pub(crate) fn ha_status(&mut self, turn: &Turn) -> Command {
         let end = turn.view.log_range().1;
-        let status = if turn.role == Role::Slave { self.as_follower(turn, end) } else { self.as_leader(turn, end) };
+        let status = if turn.role == Role::Slave { self.slave_status(turn, end) } else { self.master_status(turn, end) };
         ok_json(&status)
     }
 
-    fn as_leader(&self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
-        let gap_max = turn.config.replication.max_gap_not_in_sync;
+    fn master_status(&self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
+        let max_gap = turn.config.replication.max_gap_not_in_sync;
         let connection = |(id, session): (_, &crate::replication::progress::Session)| {
-            let behind = end - session.acknowledged;
-            let traffic = self.replicas.traffic.get(&id);
+            let lag = end - session.acknowledged;
+            let traffic = self.links.traffic.get(&id);
             HaConnectionRuntimeInfo {
                 addr: session.name(),
                 slave_ack_offset: session.acknowledged.0,
-                diff: behind,
-                in_sync: behind < gap_max,
+                diff: lag,
+                in_sync: lag < max_gap,
                 transferred_byte_in_second: traffic
                     .map_or(0, |traffic| traffic.per_second(turn.time.steady))
                     .cast_signed(),
-                transfer_from_where: traffic.map_or(0, |traffic| traffic.next().0),
+                transfer_from_where: traffic.map_or(0, |traffic| traffic.next_offset().0),
             }
         };
         HaRuntimeInfo {
             master: true,
             master_commit_log_max_offset: end.0,
-            in_sync_slave_nums: i32::try_from(self.log.progress.in_sync(end, gap_max)).unwrap_or(i32::MAX),
+            in_sync_slave_nums: i32::try_from(self.log.progress.in_sync_count(end, max_gap)).unwrap_or(i32::MAX),
             ha_connection_info: self.log.progress.sessions().map(connection).collect(),
             ..HaRuntimeInfo::default()
         }
     }
 
-    fn as_follower(&mut self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
+    fn slave_status(&mut self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
         HaRuntimeInfo {
             master: false,
             ha_client_runtime_info: HaClientRuntimeInfo {
-                master_addr: self.replicas.following.clone(),
-                transferred_byte_in_second: self.replicas.rate.per_second(turn.time.steady).cast_signed(),
+                master_addr: self.links.following.clone(),
+                transferred_byte_in_second: self.links.rate.per_second(turn.time.steady).cast_signed(),
                 max_offset: end.0,
-                last_read_timestamp: self.replicas.heard.0,
-                last_write_timestamp: self.replicas.heard.0,
-                master_flush_offset: self.replicas.master_flushed.0,
-                activated: self.replicas.following.is_some(),
+                last_read_timestamp: self.links.last_contact.0,
+                last_write_timestamp: self.links.last_contact.0,
+                master_flush_offset: self.links.master_flushed.0,
+                activated: self.links.following.is_some(),
             },
             ..HaRuntimeInfo::default()
         }
@@ -112,17 +112,17 @@ impl Leadership {
 /// A slave asks where its master is, and the master says so; a master that is back says where it is, and its slave goes there.
 pub(crate) fn exchange_ha_info(
     leadership: &mut Leadership,
-    answers: &mut Answers,
+    responses: &mut PendingResponses,
     turn: &Turn,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
-    let mut answer = ok();
-    greet_replica(leadership, answers, turn, command, &mut answer);
+    let mut response = ok();
+    handle_replica_greeting(leadership, responses, turn, command, &mut response);
     if turn.role != Role::Slave {
-        leadership.encode_ha_info(turn, &mut answer);
+        leadership.encode_ha_info(turn, &mut response);
     } else if !turn.config.is_elected() {
         follow_master(&ExchangeHaInfo::decode(&command.ext)?, actions);
     }
-    Ok(answer)
+    Ok(response)
 }

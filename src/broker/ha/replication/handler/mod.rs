@@ -10,8 +10,8 @@ use crate::config::{Broker, FlushDiskType, Role};
 use crate::protocol::ha::Dialect;
 use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::raft;
-use crate::replication::Incoming;
-use crate::replication::ack::{self, Group};
+use crate::replication::LinkEvent;
+use crate::replication::ack::{self, ReplicaCounts};
 use crate::replication::progress::Replica;
 use crate::replication::sender::LogState;
 use crate::store::Store;
@@ -22,148 +22,148 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::acting_master::Part;
+use crate::broker::ha::acting_master::GroupState;
 use crate::broker::ha::dledger::Member;
 use crate::broker::ha::dledger::handler::member_of;
 use crate::broker::ha::member_group::{Members, follower_id};
-use crate::broker::ha::replication::divergence::OtherCopies;
-use crate::broker::pull::handler::master_is_back;
-use crate::broker::responses::handler::Safer;
-use crate::broker::responses::waiters::Goal;
+use crate::broker::ha::replication::divergence::DivergenceDetector;
+use crate::broker::pull::handler::on_master_online;
+use crate::broker::responses::handler::DurabilityAdvanced;
+use crate::broker::responses::waiters::Durability;
 
 impl Core {
     /// News of a link.
-    pub(crate) fn replication(&mut self, now: Millis, incoming: Incoming, actions: &mut Vec<Action>) {
+    pub(crate) fn on_replication(&mut self, now: Millis, incoming: LinkEvent, actions: &mut Vec<Action>) {
         match incoming {
-            Incoming::Greeted { slave, address, end } => {
-                self.leadership.greeted(&self.turn, slave, address, end);
-                self.leadership.count_greeting(&self.turn, slave, end);
+            LinkEvent::SlaveConnected { slave, address, end } => {
+                self.ha.on_slave_handshake(&self.turn, slave, address, end);
+                self.ha.record_handshake(&self.turn, slave, end);
             }
-            Incoming::Opened { session, about, traffic } => {
-                self.leadership.followed_by(&self.turn, about.replica);
-                self.leadership.replicas.traffic.insert(session, traffic);
-                let (replica, term) = (about.replica, about.term);
-                self.leadership.replicas.came(replica);
-                self.leadership.log.progress.opened(session, about);
-                self.linked(now, replica, term, actions);
-                self.log_is_safer(Safer::Held, actions);
-                self.matched(now, session, actions);
+            LinkEvent::Opened { session, info, traffic } => {
+                self.ha.on_follower_connected(&self.turn, info.replica);
+                self.ha.links.traffic.insert(session, traffic);
+                let (replica, term) = (info.replica, info.term);
+                self.ha.links.on_opened(replica);
+                self.ha.log.progress.on_opened(session, info);
+                self.on_follower_connected(now, replica, term, actions);
+                self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
+                self.on_follower_ack(now, session, actions);
             }
-            Incoming::Reported { session, end } => {
-                self.leadership.log.progress.reported(session, end);
-                self.log_is_safer(Safer::Held, actions);
-                self.matched(now, session, actions);
+            LinkEvent::Reported { session, end } => {
+                self.ha.log.progress.on_report(session, end);
+                self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
+                self.on_follower_ack(now, session, actions);
             }
-            Incoming::Closed { session } => self.leadership.replicas.went(session, &mut self.leadership.log.progress),
+            LinkEvent::Closed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
             // A link of a term that is over; it has been told to end.
-            Incoming::Following { reign, .. } if !self.leadership.follows_in(reign.map(|reign| reign.term)) => {}
-            Incoming::Following { leader, dialect, reign } => {
-                self.leadership.begins_to_follow(&self.turn, now, leader, dialect);
-                if let (Some(reign), Some(member)) = (reign, &self.leadership.log.member) {
+            LinkEvent::Following { leader_info: reign, .. } if !self.ha.is_following_in(reign.map(|reign| reign.term)) => {}
+            LinkEvent::Following { leader, dialect, leader_info: reign } => {
+                self.ha.on_following(&self.turn, now, leader, dialect);
+                if let (Some(reign), Some(member)) = (reign, &self.ha.log.member) {
                     let (term, leader) = (reign.term, member.raft().leader());
-                    actions.push(Action::FollowMember { term, leader, requests: Some(reign.requests) });
+                    actions.push(Action::FollowMember { term, leader, request_address: Some(reign.requests) });
                 }
                 // A master that joins its group serves no consumer yet: the NameServers say when it does.
                 if !self.turn.config.group.acting_master {
-                    master_is_back(&mut self.consumption, actions);
+                    on_master_online(&mut self.consumption, actions);
                 }
             }
             // Tried again many times; said once for each time it followed.
-            Incoming::Parted { leader, reason, has_moved } => match self.leadership.replicas.following.take() {
-                Some(_) if has_moved || self.leadership.replicas.leaves_at.is_some() => {
+            LinkEvent::Disconnected { leader, reason, leader_changed: has_moved } => match self.ha.links.following.take() {
+                Some(_) if has_moved || self.ha.links.shutdown_deadline.is_some() => {
                     tracing::info!(broker = %self.turn.identity, leader, reason, "no longer follows");
                 }
                 Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
                 None => tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot follow yet"),
             },
-            Incoming::Adopt { term, .. } if !self.leadership.follows_in(term) => {}
-            Incoming::Adopt { epochs, term } if self.leadership.adopts_epochs() => {
-                self.leadership.ends.review_ends(&self.turn, self.leadership.log.epoch_log.epochs(), &epochs, actions);
-                self.leadership.log.epoch_log.adopt(epochs);
-                self.verified(now, term, actions);
+            LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
+            LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
+                self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
+                self.ha.log.epoch_log.adopt(epochs);
+                self.on_log_verified(now, term, actions);
             }
-            Incoming::Confirmed { term, end } => self.leadership.master_confirms(term, end, actions),
-            Incoming::Outrun { first, .. } if self.leadership.replica().is_some() => {
-                self.leadership.outrun(&self.turn, first)
+            LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
+            LinkEvent::LogGap { leader_start: first, .. } if self.ha.replica().is_some() => {
+                self.ha.on_log_expired(&self.turn, first)
             }
-            Incoming::Outrun { term, first } => {
-                self.raft_event(now, raft::Event::Outrun { term, first }, actions);
+            LinkEvent::LogGap { term, leader_start: first } => {
+                self.raft_event(now, raft::Event::LogGap { term, leader_start: first }, actions);
             }
-            Incoming::Compared { term, end } => self.compared(now, term, end, actions),
-            Incoming::Adopt { .. } => {
+            LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
+            LinkEvent::AdoptEpochs { .. } => {
                 tracing::warn!(broker = %self.turn.identity, "a slave's epochs come too late: this master leads");
             }
-            Incoming::Heard => self.leadership.agrees(now),
-            Incoming::Received { bytes, term, .. } => {
-                self.leadership.agrees(now);
-                self.leadership.replicas.rate.add(self.turn.time.steady, bytes.len());
-                self.verified(now, term, actions);
+            LinkEvent::Heartbeat => self.ha.on_logs_match(now),
+            LinkEvent::Received { bytes, term, .. } => {
+                self.ha.on_logs_match(now);
+                self.ha.links.rate.add(self.turn.time.steady, bytes.len());
+                self.on_log_verified(now, term, actions);
             }
-            Incoming::Cut { to, .. } => {
-                self.leadership.log.epoch_log.cut(to);
+            LinkEvent::Truncate { to, .. } => {
+                self.ha.log.epoch_log.truncate(to);
                 // What a slave has given out may be other messages than its master has at these offsets.
-                self.pops.end_tenure(&self.turn, actions);
-                self.consumption.offsets.hold_log_to(self.consumption.offsets.position().min(Some(to)));
+                self.pop.stop_service(&self.turn, actions);
+                self.consumption.offsets.set_log_position(self.consumption.offsets.log_position().min(Some(to)));
             }
         }
     }
 
     /// Whether messages are stored here now.
-    pub(crate) fn takes_messages(&self) -> bool {
-        let leads = self.leadership.log.member.as_ref().map_or(!self.turn.is_slave(), Member::is_sure_to_lead);
+    pub(crate) fn accepts_messages(&self) -> bool {
+        let leads = self.ha.log.member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
         leads
-            && !self.leadership.part.is_joining()
-            && !self.leadership.is_fenced(&self.turn)
-            && self.failed.is_none()
-            && self.turn.view.has_room()
-            && self.leadership.goal(&self.turn, true).is_ok()
+            && !self.ha.group.is_pre_online()
+            && !self.ha.is_fenced(&self.turn)
+            && self.store_failure.is_none()
+            && self.turn.view.has_disk_space()
+            && self.ha.durability_goal(&self.turn, true).is_ok()
     }
 
     /// Whether it does what it is there for: a member of a DLedger group takes messages or knows who does, a master takes them, a slave serves.
     pub(crate) fn is_up(&self) -> bool {
-        let follows = match &self.leadership.log.member {
-            Some(member) => !member.leads() && member.raft().leader().is_some_and(|leader| leader != member.me()),
+        let follows = match &self.ha.log.member {
+            Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
             None => {
-                self.leadership.replica().map_or(self.turn.is_slave(), |replica| replica.follows_in(replica.term()))
+                self.ha.replica().map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term()))
             }
         };
-        follows && self.failed.is_none() || self.takes_messages()
+        follows && self.store_failure.is_none() || self.accepts_messages()
     }
 }
 
 impl Leadership {
-    fn begins_to_follow(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
+    fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "follows");
-        self.replicas.following = Some(leader);
+        self.links.following = Some(leader);
         // A Java leader has said nothing of its log yet.
-        self.replicas.agrees = dialect == Dialect::Ours;
-        if self.replicas.agrees {
-            self.replicas.apart = None;
+        self.links.logs_match = dialect == Dialect::Ours;
+        if self.links.logs_match {
+            self.links.divergence_reason = None;
         }
-        self.heard(now);
+        self.record_contact(now);
     }
 
     /// The master has deleted what this slave needs next.
-    fn outrun(&mut self, turn: &Turn, first: PhysicalOffset) {
-        let mark = turn.config.store.give_way();
-        self.stand_apart(turn, format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", mark.display()));
+    fn on_log_expired(&mut self, turn: &Turn, first: PhysicalOffset) {
+        let marker_path = turn.config.store.resync_marker();
+        self.mark_diverged(turn, format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", marker_path.display()));
     }
 
-    fn heard(&mut self, now: Millis) {
-        self.replicas.heard = now;
-        self.replicas.heard_so_far += 1;
+    fn record_contact(&mut self, now: Millis) {
+        self.links.last_contact = now;
+        self.links.contact_count += 1;
     }
 
     /// The leader has sent what follows on this log.
-    fn agrees(&mut self, now: Millis) {
-        self.replicas.agrees = true;
-        self.replicas.apart = None;
-        self.heard(now);
+    fn on_logs_match(&mut self, now: Millis) {
+        self.links.logs_match = true;
+        self.links.divergence_reason = None;
+        self.record_contact(now);
     }
 
     /// Followers that keep up.
     pub(crate) fn replicas_in_sync(&self, turn: &Turn) -> usize {
-        self.log.progress.in_sync(turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync)
+        self.log.progress.in_sync_count(turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync)
     }
 
     /// Those that are to follow this log, and what each has of it: also who is away, for as long as this broker leads. `None` of who was not there
@@ -177,10 +177,10 @@ impl Leadership {
                 let others = member.raft().membership().members().filter(|other| *other != member.me());
                 others.map(follower_id).collect()
             }
-            None => self.part.slaves.ids().collect(),
+            None => self.group.slaves.ids().collect(),
         };
         let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
-        followers.extend(self.replicas.left.iter().map(|(replica, end)| (*replica, Some(*end))));
+        followers.extend(self.links.disconnected.iter().map(|(replica, end)| (*replica, Some(*end))));
         // One that makes its link anew has two for a moment, and counts with what it held at the most.
         for (_, session) in self.log.progress.sessions() {
             let end = followers.entry(session.replica).or_default();
@@ -197,7 +197,7 @@ impl Leadership {
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
         };
-        let lag = |(replica, held): (_, Option<PhysicalOffset>)| (name(replica), (end - held.unwrap_or(first)).max(0));
+        let lag = |(replica, acknowledged): (_, Option<PhysicalOffset>)| (name(replica), (end - acknowledged.unwrap_or(first)).max(0));
         self.followers(turn).into_iter().map(lag).collect()
     }
 
@@ -210,41 +210,41 @@ impl Leadership {
 
     /// Whether its log follows another one now.
     #[must_use]
-    pub fn follows(&self) -> bool {
-        self.replicas.following.is_some()
+    pub fn is_following(&self) -> bool {
+        self.links.following.is_some()
     }
 
     /// Whether bytes of this epoch may be appended: it is on disk, because the leader named it before.
     #[must_use]
     pub fn knows_epoch(&self, number: i32) -> bool {
-        self.log.epoch_log.knows(number)
+        self.log.epoch_log.accepts_epoch(number)
     }
 
     /// The log as links see it; `refused` counts the frames of a leader that the store did not take.
     #[must_use]
     pub fn log_state(&self, turn: &Turn, store: &Store, refused: u64) -> LogState {
         let end = store.written();
-        let safe = match turn.flush_disk_type() {
+        let durable = match turn.flush_disk_type() {
             FlushDiskType::Sync => store.flushed(),
             FlushDiskType::Async => end,
         };
         LogState {
             first: turn.view.log_range().0,
             end,
-            durable: safe,
+            durable,
             segment_bytes: turn.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
-            refused,
-            heard: self
-                .replicas
+            rejected_frames: refused,
+            leader_contacts: self
+                .links
                 .following
                 .as_ref()
-                .filter(|_| self.replicas.agrees)
-                .map(|_| self.replicas.heard_so_far),
-            leads: self.lets_followers_in(turn),
+                .filter(|_| self.links.logs_match)
+                .map(|_| self.links.contact_count),
+            accepts_followers: self.accepts_followers(turn),
             term: self.log.member.as_ref().map(Member::term).or(self.replica().map(|replica| replica.term())),
-            controlled: self.replica().map(|replica| replica.for_links()),
+            controller_mode: self.replica().map(|replica| replica.replication_state()),
         }
     }
 
@@ -252,65 +252,65 @@ impl Leadership {
     ///
     /// # Errors
     /// When it must not be stored, because too few replicas are in sync.
-    pub(crate) fn goal(&self, turn: &Turn, waits: bool) -> Result<Goal, Error> {
+    pub(crate) fn durability_goal(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
         if self.log.member.is_some() {
-            return Ok(Goal { commit: true, ..Goal::default() });
+            return Ok(Durability { commit: true, ..Durability::default() });
         }
         let options = &turn.config.replication;
-        let group = turn.config.group.acting_master.then(|| Group {
-            alive: self.alive(turn),
-            in_sync: self.log.progress.in_sync(turn.view.log_range().1, options.max_gap_not_in_sync),
+        let group = turn.config.group.acting_master.then(|| ReplicaCounts {
+            alive: self.alive_members(turn),
+            in_sync: self.log.progress.in_sync_count(turn.view.log_range().1, options.max_gap_not_in_sync),
         });
         let replicas = match self.replica() {
-            Some(replica) => replica.needed(options.in_sync as usize, waits)?,
-            None => ack::needed(turn.role, options, group, waits)?,
+            Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
+            None => ack::needed(turn.role, options, group, wait_store_ok)?,
         };
-        Ok(Goal { flush: waits && turn.waits_for_flush(), replicas, commit: false })
+        Ok(Durability { flush: wait_store_ok && turn.waits_for_flush(), replicas, commit: false })
     }
 
     /// Whether this master began with nothing and has not heard yet who else there is of its name.
     #[must_use]
-    pub fn looks_for_others(&self) -> bool {
-        self.copies.expects_others()
+    pub fn awaits_other_replicas(&self) -> bool {
+        self.divergence.expects_others()
     }
 
     /// A slave has come to the port for the log, and has not followed yet.
-    pub(in crate::broker) fn count_greeting(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
-        if turn.is_slave() || self.part.is_joining() || self.replica().is_some() {
+    pub(in crate::broker) fn record_handshake(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
+        if turn.is_slave() || self.group.is_pre_online() || self.replica().is_some() {
             return;
         }
-        self.copies.on_greeting(slave, end, turn.view.log_range().1);
-        self.review_copies(turn);
+        self.divergence.on_handshake(slave, end, turn.view.log_range().1);
+        self.update_divergence(turn);
     }
 
     /// A slave follows this master.
-    pub(in crate::broker) fn followed_by(&mut self, turn: &Turn, replica: Replica) {
+    pub(in crate::broker) fn on_follower_connected(&mut self, turn: &Turn, replica: Replica) {
         if !turn.is_slave() && !turn.config.is_elected() {
             if let Replica::Broker(slave) = replica {
-                self.part.slaves.follows(slave);
+                self.group.slaves.add(slave);
             }
-            self.copies.follows(replica);
-            self.review_copies(turn);
+            self.divergence.on_following(replica);
+            self.update_divergence(turn);
         }
     }
 
     /// NameServers have said who else there is of this master's name.
-    pub(crate) fn others_named(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
-        if !self.copies.expects_others() {
+    pub(crate) fn update_awaited_replicas(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
+        if !self.divergence.expects_others() {
             return;
         }
-        self.copies.on_members(turn.identity.id, members, &self.log.progress);
-        self.review_copies(turn);
+        self.divergence.on_members(turn.identity.id, members, &self.log.progress);
+        self.update_divergence(turn);
         // Until then the container holds it back.
-        self.part.presence = Some(self.presence());
-        actions.extend(self.part.presence.clone().map(Action::Present));
+        self.group.presence = Some(self.presence());
+        actions.extend(self.group.presence.clone().map(Action::SetPresence));
     }
 
-    fn review_copies(&mut self, turn: &Turn) {
-        match self.copies.divergence_reason() {
-            Some(reason) => self.stand_apart(turn, reason),
+    fn update_divergence(&mut self, turn: &Turn) {
+        match self.divergence.divergence_reason() {
+            Some(reason) => self.mark_diverged(turn, reason),
             // That is how each pair begins.
-            None => self.replicas.apart = self.copies.awaits(),
+            None => self.links.divergence_reason = self.divergence.waiting_reason(),
         }
     }
 }
@@ -318,16 +318,16 @@ impl Leadership {
 impl From<ReplicationEffect> for Action {
     fn from(effect: ReplicationEffect) -> Action {
         match effect {
-            ReplicationEffect::QueryEnds(command) => Action::AskSource { command, then: AfterCall::QueueEnds },
-            ReplicationEffect::LearnEnds(told) => Action::LearnEnds { told },
-            ReplicationEffect::ForgetEnds => Action::ForgetEnds,
+            ReplicationEffect::QueryEnds(command) => Action::CallUpstream { command, then: AfterCall::QueueEnds },
+            ReplicationEffect::LearnEnds(ends) => Action::AdoptQueueEnds { ends },
+            ReplicationEffect::ForgetEnds => Action::ClearQueueEnds,
         }
     }
 }
 
 /// The divergence state of a broker that starts with a commit log up to `end`. Only a master that starts with no
 /// messages, no known slaves and no pre-online phase has to look for older replicas.
-pub(crate) fn other_copies(config: &Broker, part: &Part, end: PhysicalOffset) -> OtherCopies {
+pub(crate) fn new_divergence_detector(config: &Broker, group: &GroupState, end: PhysicalOffset) -> DivergenceDetector {
     let is_master = config.dledger.is_none() && config.role != Role::Slave;
-    OtherCopies::new(is_master && !part.is_joining() && end.0 == 0 && part.slaves.ids().next().is_none())
+    DivergenceDetector::new(is_master && !group.is_pre_online() && end.0 == 0 && group.slaves.ids().next().is_none())
 }

@@ -16,16 +16,16 @@ use bytes::Bytes;
 
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
 use crate::protocol::raft::Term;
-use crate::replication::Incoming;
-use crate::store::{AppendError, Patience, Store};
+use crate::replication::LinkEvent;
+use crate::store::{AppendError, ReadMode, Store};
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::acting_master::handler::may_be_cut;
-use crate::broker::ha::replication::catch_up::{Copying, Original};
+use crate::broker::ha::acting_master::handler::may_truncate;
+use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 
 /// Messages of this time at most are given up for a master that lost power: with ASYNC_FLUSH it syncs every 10 s, and the kernel
 /// writes what is 30 s old.
@@ -33,7 +33,7 @@ pub const POWER_FAILURE_MILLIS: i64 = 60_000;
 
 /// What a link asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ReplicationRequest {
     /// Bytes are to be appended.
     Append {
         /// Who wrote them; 0 when the leader does not say.
@@ -42,7 +42,7 @@ pub enum Wish {
         at: PhysicalOffset,
     },
     /// Everything from here on is to go.
-    Cut {
+    Truncate {
         /// The new end.
         to: PhysicalOffset,
     },
@@ -50,88 +50,88 @@ pub enum Wish {
 
 /// The log, as far as the answer depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct LocalLog {
     /// Its oldest byte.
     pub first: PhysicalOffset,
     /// Its end.
     pub end: PhysicalOffset,
     /// Up to where consumers may have seen it.
-    pub shown: PhysicalOffset,
+    pub confirmed: PhysicalOffset,
     /// Store times of the oldest and the newest message that would go.
-    pub lost: Option<(Millis, Millis)>,
+    pub truncated_times: Option<(Millis, Millis)>,
     /// How far the leader's log had gone when it said where its queues end, if that is on disk.
-    pub ends: Option<PhysicalOffset>,
+    pub queue_ends_position: Option<PhysicalOffset>,
 }
 
 /// The answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ruling {
+pub enum ReplicationDecision {
     /// The bytes may be appended.
     Append,
     /// The log may be cut.
-    Cut,
+    Truncate,
     /// The log may be cut when what goes was copied.
-    SetAside,
+    Quarantine,
     /// The log stays as it is, whatever the leader has.
-    StandApart,
+    Diverge,
     /// Not now.
     Refuse(&'static str),
 }
 
 /// The log did not do what the link wanted: the link must be made anew.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum ReplicationError {
     /// It may work the next time.
-    Now,
+    Retryable,
     /// The broker cannot go on.
-    Forever(String),
+    Fatal(String),
 }
 
 impl Core {
     /// Whether a link may do this to the log.
     #[must_use]
-    pub fn rule(&self, wish: Wish, held: &Held) -> Ruling {
-        let in_dledger = self.leadership.log.member.is_some();
-        match wish {
-            Wish::Append { epoch, .. } if !self.leadership.knows_epoch(epoch) => {
-                Ruling::Refuse("the leader sends bytes of an epoch it has not named")
+    pub fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
+        let in_dledger = self.ha.log.member.is_some();
+        match request {
+            ReplicationRequest::Append { epoch, .. } if !self.ha.knows_epoch(epoch) => {
+                ReplicationDecision::Refuse("the leader sends bytes of an epoch it has not named")
             }
-            Wish::Append { at, .. } if at.0 > 0 && held.end.0 == 0 && !self.may_begin_late() => {
-                Ruling::Refuse("the log begins when the leader's topics and groups are here")
+            ReplicationRequest::Append { at, .. } if at.0 > 0 && local.end.0 == 0 && !self.may_start_log_at_later_offset() => {
+                ReplicationDecision::Refuse("the log begins when the leader's topics and groups are here")
             }
-            Wish::Append { at, .. }
+            ReplicationRequest::Append { at, .. }
                 if at.0 > 0
-                    && held.end.0 == 0
-                    && !self.leadership.ends.has_ends_for(&self.turn, at, held.ends, in_dledger) =>
+                    && local.end.0 == 0
+                    && !self.ha.queue_ends.has_ends_for(&self.turn, at, local.queue_ends_position, in_dledger) =>
             {
-                Ruling::Refuse("the log begins when it is known where the leader's queues end")
+                ReplicationDecision::Refuse("the log begins when it is known where the leader's queues end")
             }
-            Wish::Append { .. } => Ruling::Append,
-            Wish::Cut { .. } if !may_be_cut(&self.turn) => Ruling::Refuse("a master does not give up what it has"),
-            Wish::Cut { .. } if self.leadership.log.member.is_some() => Ruling::Cut,
+            ReplicationRequest::Append { .. } => ReplicationDecision::Append,
+            ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => ReplicationDecision::Refuse("a master does not give up what it has"),
+            ReplicationRequest::Truncate { .. } if self.ha.log.member.is_some() => ReplicationDecision::Truncate,
             // The Controller has not chosen between the master and a log with later epochs than its own.
-            Wish::Cut { to }
+            ReplicationRequest::Truncate { to }
                 if self
-                    .leadership
+                    .ha
                     .replica()
-                    .is_some_and(|replica| replica.term() >= self.leadership.newest_epoch()) =>
+                    .is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
-                let is_javas = self.leadership.replica().is_some_and(|replica| replica.for_links().master_is_java);
-                match held.lost {
+                let master_is_java = self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
+                match local.truncated_times {
                     // An empty replica was elected before this one came with the group's whole past.
-                    Some((oldest, newest)) if to <= held.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
-                        Ruling::StandApart
+                    Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
+                        ReplicationDecision::Diverge
                     }
-                    _ if is_javas || to < held.shown => Ruling::SetAside,
-                    _ => Ruling::Cut,
+                    _ if master_is_java || to < local.confirmed => ReplicationDecision::Quarantine,
+                    _ => ReplicationDecision::Truncate,
                 }
             }
-            Wish::Cut { to } => match held.lost {
-                None => Ruling::Cut,
-                Some((oldest, newest)) if to > held.first && newest.since(oldest) <= POWER_FAILURE_MILLIS => {
-                    Ruling::SetAside
+            ReplicationRequest::Truncate { to } => match local.truncated_times {
+                None => ReplicationDecision::Truncate,
+                Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_MILLIS => {
+                    ReplicationDecision::Quarantine
                 }
-                Some(_) => Ruling::StandApart,
+                Some(_) => ReplicationDecision::Diverge,
             },
         }
     }
@@ -140,20 +140,20 @@ impl Core {
 impl Leadership {
     /// Why this slave copies nothing of its master, if it has more than that one.
     #[must_use]
-    pub fn stands_apart(&self) -> Option<&str> {
-        self.replicas.apart.as_deref()
+    pub fn divergence_reason(&self) -> Option<&str> {
+        self.links.divergence_reason.as_deref()
     }
 
     /// This slave keeps what it has.
-    pub fn stand_apart(&mut self, turn: &Turn, reason: String) {
-        if self.replicas.apart.as_ref() != Some(&reason) {
+    pub fn mark_diverged(&mut self, turn: &Turn, reason: String) {
+        if self.links.divergence_reason.as_ref() != Some(&reason) {
             tracing::warn!(broker = %turn.identity, "{reason}");
-            self.replicas.apart = Some(reason);
+            self.links.divergence_reason = Some(reason);
         }
     }
 
-    fn reason_to_stand_apart(&self, turn: &Turn, to: PhysicalOffset, held: &Held) -> String {
-        let mark = turn.config.store.give_way();
+    fn describe_divergence(&self, turn: &Turn, to: PhysicalOffset, local: &LocalLog) -> String {
+        let marker_path = turn.config.store.resync_marker();
         let remedy = match self.replica() {
             Some(_) => {
                 "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
@@ -163,85 +163,85 @@ impl Leadership {
         format!(
             "stands apart: the master lacks everything from {to} on, and this copy goes on to {end}. That is more than a power failure \
              explains, so it keeps all it has, serves reads and copies nothing. If the master's disk or path is wrong, mend that. If \
-             the master's copy counts: touch {mark}, and restart this broker. If this copy counts: {remedy}",
-            end = held.end,
-            mark = mark.display(),
+             the master's copy counts: touch {marker_path}, and restart this broker. If this copy counts: {remedy}",
+            end = local.end,
+            mark = marker_path.display(),
         )
     }
 
     /// The broker that this one copies, as far as known.
-    pub(crate) fn original(&self) -> Original {
-        self.catch_up.original()
+    pub(crate) fn upstream_status(&self) -> UpstreamStatus {
+        self.catch_up.upstream()
     }
 
     /// The master has answered, or not.
-    pub(crate) fn original_heard(&mut self, original: Original) {
-        self.catch_up.heard(original, self.replicas.following.is_some());
+    pub(crate) fn on_upstream_status(&mut self, status: UpstreamStatus) {
+        self.catch_up.on_upstream_status(status, self.links.following.is_some());
     }
 
     /// How far this copy is; none of a broker that copies nobody.
-    pub fn copying(&mut self, turn: &Turn) -> Option<Copying> {
-        let is_linked = self.replicas.following.is_some();
+    pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
+        let is_linked = self.links.following.is_some();
         let end = match &self.log.member {
             _ if !turn.is_slave() => return None,
-            None => turn.durable(),
+            None => turn.durable_offset(),
             Some(member) => {
                 let committed = member.raft().leader_committed();
                 // What the group had before its leader was elected is committed with the first record of the leader's term.
                 let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
-                let is_told = epoch.is_some_and(|epoch| committed > epoch.start);
-                let original = if is_told { Original::Ends(committed) } else { Original::Unheard };
-                self.catch_up.heard(original, is_linked);
+                let is_commit_known = epoch.is_some_and(|epoch| committed > epoch.start);
+                let status = if is_commit_known { UpstreamStatus::EndsAt(committed) } else { UpstreamStatus::Unknown };
+                self.catch_up.on_upstream_status(status, is_linked);
                 member.raft().committed()
             }
         };
-        Some(self.catch_up.look(end, is_linked, turn.config.replication.max_gap_not_in_sync))
+        Some(self.catch_up.update(end, is_linked, turn.config.replication.max_gap_not_in_sync))
     }
 }
 
-/// Does to the log what a link brings: [`Incoming::Received`] or [`Incoming::Cut`]. Blocks as long as the disk does.
+/// Does to the log what a link brings: [`LinkEvent::Received`] or [`LinkEvent::Truncate`]. Blocks as long as the disk does.
 ///
 /// # Errors
-/// [`Refused`]; the log is as it was.
-pub fn copy(
+/// [`ReplicationError`]; the log is as it was.
+pub fn apply_replication(
     (core, store): (&mut Core, &mut Store),
     now: Now,
-    incoming: Incoming,
+    incoming: LinkEvent,
     actions: &mut Vec<Action>,
-) -> Result<(), Refused> {
+) -> Result<(), ReplicationError> {
     match incoming {
-        Incoming::Received { term, .. } | Incoming::Cut { term, .. } if !core.leadership.follows_in(term) => {
+        LinkEvent::Received { term, .. } | LinkEvent::Truncate { term, .. } if !core.ha.is_following_in(term) => {
             tracing::debug!(broker = %core.turn.identity, ?term, "a link of a term that is over brings more");
             Ok(())
         }
-        Incoming::Received { epoch, at, ref bytes, .. } => {
-            let held = Held {
+        LinkEvent::Received { epoch, at, ref bytes, .. } => {
+            let local = LocalLog {
                 first: PhysicalOffset(0),
                 end: store.written(),
-                shown: store.confirmed(),
-                lost: None,
-                ends: store.ends_known(),
+                confirmed: store.confirmed(),
+                truncated_times: None,
+                queue_ends_position: store.reported_ends_position(),
             };
-            if at.0 > 0 && held.end.0 == 0 {
-                let in_dledger = core.leadership.log.member.is_some();
-                core.leadership.ends.want_ends(&core.turn, now.steady, at, held.ends, in_dledger);
+            if at.0 > 0 && local.end.0 == 0 {
+                let in_dledger = core.ha.log.member.is_some();
+                core.ha.queue_ends.require_ends(&core.turn, now.steady, at, local.queue_ends_position, in_dledger);
             }
-            if let Ruling::Refuse(reason) = core.rule(Wish::Append { epoch, at }, &held) {
+            if let ReplicationDecision::Refuse(reason) = core.decide_replication(ReplicationRequest::Append { epoch, at }, &local) {
                 tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "the leader's bytes were not taken");
-                return Err(Refused::Now);
+                return Err(ReplicationError::Retryable);
             }
-            let Some((at, bytes)) = behind_own(store, at, bytes) else {
-                core.leadership.stand_apart(&core.turn, core.leadership.reason_to_stand_apart(&core.turn, at, &held));
-                return Err(Refused::Now);
+            let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
+                core.ha.mark_diverged(&core.turn, core.ha.describe_divergence(&core.turn, at, &local));
+                return Err(ReplicationError::Retryable);
             };
             if let Err(error) = store.append_raw(at, bytes, now.wall) {
                 tracing::warn!(broker = %core.turn.identity, %at, %error, "the leader's bytes were not taken");
-                return Err(Refused::Now);
+                return Err(ReplicationError::Retryable);
             }
             core.handle(now, Event::Replication(incoming), actions);
             Ok(())
         }
-        Incoming::Cut { to, term } => cut(core, store, now, (to, term)),
+        LinkEvent::Truncate { to, term } => truncate(core, store, now, (to, term)),
         other => {
             core.handle(now, Event::Replication(other), actions);
             Ok(())
@@ -250,49 +250,49 @@ pub fn copy(
 }
 
 /// What is new of a leader's bytes: a Java leader repeats the newest that are here. None when it has others.
-fn behind_own(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, Bytes)> {
-    let known = usize::try_from(store.written() - at).unwrap_or(0).min(bytes.len());
+fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, Bytes)> {
+    let overlap = usize::try_from(store.written() - at).unwrap_or(0).min(bytes.len());
     // Part of a record may be here that does not count as written yet: then the link goes on where it was.
-    if known == 0 || at >= store.written() || store.received() == at {
+    if overlap == 0 || at >= store.written() || store.received() == at {
         return Some((at, bytes.clone()));
     }
-    let own = store.view().log_bytes(at, known, Patience::MayBlock).ok().flatten()?;
-    let is_same = own.len() == known && own == bytes.slice(..known);
-    is_same.then(|| (at + i64::try_from(known).unwrap_or(0), bytes.slice(known..)))
+    let local_bytes = store.view().log_bytes(at, overlap, ReadMode::Blocking).ok().flatten()?;
+    let is_same = local_bytes.len() == overlap && local_bytes == bytes.slice(..overlap);
+    is_same.then(|| (at + i64::try_from(overlap).unwrap_or(0), bytes.slice(overlap..)))
 }
 
 /// The store does it in a job; its event ends it.
-fn cut(
+fn truncate(
     core: &mut Core,
     store: &mut Store,
     now: Now,
     (to, term): (PhysicalOffset, Option<Term>),
-) -> Result<(), Refused> {
+) -> Result<(), ReplicationError> {
     let (first, end) = store.view().log_range();
-    let lost = if term.is_none() || core.leadership.replica().is_some() { store.times_from(to) } else { None };
-    let held = Held { first, end, shown: store.confirmed(), lost, ends: None };
-    let done = match core.rule(Wish::Cut { to }, &held) {
-        Ruling::Cut | Ruling::Append => store.cut_back(to),
-        Ruling::SetAside => store.set_aside(to, now.wall).map(|folder| {
-            let folder = folder.display();
-            tracing::warn!(broker = %core.turn.identity, %to, %end, %folder,
+    let truncated_times = if term.is_none() || core.ha.replica().is_some() { store.store_time_range_from(to) } else { None };
+    let local = LocalLog { first, end, confirmed: store.confirmed(), truncated_times, queue_ends_position: None };
+    let result = match core.decide_replication(ReplicationRequest::Truncate { to }, &local) {
+        ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
+        ReplicationDecision::Quarantine => store.quarantine_and_truncate(to, now.wall).map(|dir| {
+            let dir = dir.display();
+            tracing::warn!(broker = %core.turn.identity, %to, %end, %dir,
                 "the master has other bytes: what only this copy has is set aside, and it copies on");
         }),
-        Ruling::StandApart => {
-            let reason = core.leadership.reason_to_stand_apart(&core.turn, to, &held);
-            core.leadership.stand_apart(&core.turn, reason);
-            return Err(Refused::Now);
+        ReplicationDecision::Diverge => {
+            let reason = core.ha.describe_divergence(&core.turn, to, &local);
+            core.ha.mark_diverged(&core.turn, reason);
+            return Err(ReplicationError::Retryable);
         }
-        Ruling::Refuse(reason) => {
+        ReplicationDecision::Refuse(reason) => {
             tracing::warn!(broker = %core.turn.identity, %to, reason, "the log was not cut back");
-            return Err(Refused::Now);
+            return Err(ReplicationError::Retryable);
         }
     };
-    done.map_err(|error| {
+    result.map_err(|error| {
         tracing::warn!(broker = %core.turn.identity, %to, %error, "the log was not cut back");
         match error {
-            AppendError::CutCommitted { .. } => Refused::Forever(error.to_string()),
-            _ => Refused::Now,
+            AppendError::TruncateBelowCommitted { .. } => ReplicationError::Fatal(error.to_string()),
+            _ => ReplicationError::Retryable,
         }
     })
 }
@@ -302,41 +302,41 @@ mod tests {
     use super::*;
     use crate::broker::testing::Bench;
 
-    const CUT: Wish = Wish::Cut { to: PhysicalOffset(500) };
+    const TRUNCATE: ReplicationRequest = ReplicationRequest::Truncate { to: PhysicalOffset(500) };
 
-    fn held(first: i64, lost: Option<(i64, i64)>) -> Held {
-        let lost = lost.map(|(oldest, newest)| (Millis(oldest), Millis(newest)));
-        Held { first: PhysicalOffset(first), end: PhysicalOffset(900), shown: PhysicalOffset(900), lost, ends: None }
+    fn local(first: i64, truncated_times: Option<(i64, i64)>) -> LocalLog {
+        let truncated_times = truncated_times.map(|(oldest, newest)| (Millis(oldest), Millis(newest)));
+        LocalLog { first: PhysicalOffset(first), end: PhysicalOffset(900), confirmed: PhysicalOffset(900), truncated_times, queue_ends_position: None }
     }
 
     #[test]
-    fn no_more_is_given_up_than_a_power_failure_explains() {
+    fn a_slave_truncates_no_more_than_a_power_failure_explains() {
         let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let check =
-            |wish, held, expected| assert_eq!(slave.machine.core.rule(wish, &held), expected, "{wish:?} {held:?}");
-        check(CUT, held(0, None), Ruling::Cut);
-        check(CUT, held(0, Some((1_000, 61_000))), Ruling::SetAside);
-        check(CUT, held(0, Some((1_000, 61_001))), Ruling::StandApart);
-        check(CUT, held(500, Some((1_000, 1_000))), Ruling::StandApart);
-        check(Wish::Append { epoch: 0, at: PhysicalOffset(900) }, held(0, None), Ruling::Append);
-        let unknown = Wish::Append { epoch: 7, at: PhysicalOffset(900) };
-        assert!(matches!(slave.machine.core.rule(unknown, &held(0, None)), Ruling::Refuse(_)));
+            |request, local, expected| assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}");
+        check(TRUNCATE, local(0, None), ReplicationDecision::Truncate);
+        check(TRUNCATE, local(0, Some((1_000, 61_000))), ReplicationDecision::Quarantine);
+        check(TRUNCATE, local(0, Some((1_000, 61_001))), ReplicationDecision::Diverge);
+        check(TRUNCATE, local(500, Some((1_000, 1_000))), ReplicationDecision::Diverge);
+        check(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(900) }, local(0, None), ReplicationDecision::Append);
+        let unknown = ReplicationRequest::Append { epoch: 7, at: PhysicalOffset(900) };
+        assert!(matches!(slave.machine.core.decide_replication(unknown, &local(0, None)), ReplicationDecision::Refuse(_)));
     }
 
     #[test]
-    fn a_log_begins_late_when_the_ends_of_the_queues_are_known() {
+    fn a_log_starts_at_a_nonzero_offset_only_when_queue_ends_are_known() {
         let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
-        let begins = |at: i64, ends: Option<i64>| {
-            let empty = Held { end: PhysicalOffset(0), ends: ends.map(PhysicalOffset), ..held(0, None) };
-            slave.machine.core.rule(Wish::Append { epoch: 0, at: PhysicalOffset(at) }, &empty) == Ruling::Append
+        let may_start_at = |at: i64, ends: Option<i64>| {
+            let empty = LocalLog { end: PhysicalOffset(0), queue_ends_position: ends.map(PhysicalOffset), ..local(0, None) };
+            slave.machine.core.decide_replication(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(at) }, &empty) == ReplicationDecision::Append
         };
-        assert_eq!([begins(0, None), begins(500, None)], [true, false]);
-        assert_eq!([begins(500, Some(499)), begins(500, Some(500))], [false, true]);
+        assert_eq!([may_start_at(0, None), may_start_at(500, None)], [true, false]);
+        assert_eq!([may_start_at(500, Some(499)), may_start_at(500, Some(500))], [false, true]);
     }
 
     #[test]
-    fn a_master_gives_nothing_up() {
+    fn a_master_never_truncates() {
         let master = Bench::new();
-        assert!(matches!(master.machine.core.rule(CUT, &held(0, None)), Ruling::Refuse(_)));
+        assert!(matches!(master.machine.core.decide_replication(TRUNCATE, &local(0, None)), ReplicationDecision::Refuse(_)));
     }
 }

@@ -22,36 +22,36 @@ impl Core {
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
         // Numbers of another life of this broker mean nothing now.
-        let has = if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
+        let slave_revisions = if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
-        if !self.answers.copies.watch(self.turn.time.steady, to, header.broker_id, has, until) {
-            actions.push(Action::Reply { to, response: self.revisions_told() });
+        if !self.responses.slave_sync.watch(self.turn.time.steady, to, header.broker_id, slave_revisions, until) {
+            actions.push(Action::Reply { to, response: self.revisions_response() });
         }
         Ok(())
     }
 
     /// What has changed is told, and those who waited for slaves are answered.
-    pub(in crate::broker) fn tell_copies(&mut self, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn notify_table_watchers(&mut self, actions: &mut Vec<Action>) {
         let current = self.revisions();
-        for to in self.answers.copies.due(self.turn.time.steady, current) {
-            actions.push(Action::Reply { to, response: self.revisions_told() });
+        for to in self.responses.slave_sync.take_due_watches(self.turn.time.steady, current) {
+            actions.push(Action::Reply { to, response: self.revisions_response() });
         }
-        self.tables_are_copied(actions);
+        self.release_synced_responses(actions);
     }
 
-    fn revisions_told(&self) -> Command {
+    fn revisions_response(&self) -> Command {
         let Revisions { topics, groups, consumer_offsets, delay_offsets } = self.revisions();
-        let mut answer = ok();
+        let mut response = ok();
         WatchTablesResponse {
             life: self.turn.started.wall,
             topics: topics.cast_signed(),
             groups: groups.cast_signed(),
             consumer_offsets: consumer_offsets.cast_signed(),
             delay_offsets: delay_offsets.cast_signed(),
-            is_last: self.leadership.hands_over(),
+            is_last: self.ha.is_handing_over(),
         }
-        .encode(&mut answer.ext);
-        answer
+        .encode(&mut response.ext);
+        response
     }
 }
 

@@ -14,7 +14,7 @@ use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::scheduled::Schedule;
-use crate::broker::scheduled::delay::handler::{Undelivered, due_message, escape};
+use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, escape};
 use crate::broker::send::property_limit;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -22,39 +22,39 @@ use crate::protocol::ids::{Millis, Now, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::timers::{self, Delivery, Due, DueTimer, Heard, Progress};
+use crate::store::timers::{self, Delivery, DueBatch, DueTimer, ExternalProgress, TimerProgress};
 use crate::store::{Append, Appended, NewMessage};
 
 impl Core {
-    pub(crate) fn timers_due(&mut self, now: Now, due: Due, actions: &mut Vec<Action>) {
-        let now = self.elapse(now);
-        if timer_delivery(&mut self.schedule, &self.leadership, &self.turn) != Some(due.delivery) {
+    pub(crate) fn on_timers_due(&mut self, now: Now, due: DueBatch, actions: &mut Vec<Action>) {
+        let now = self.set_time(now);
+        if timer_delivery(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery) {
             return;
         }
-        if let Some(member) = &mut self.leadership.log.member {
-            if due.lacks_some {
-                member.lacks_message();
+        if let Some(member) = &mut self.ha.log.member {
+            if due.has_lost_timers {
+                member.mark_message_missing();
             }
-            if member.leaves_some_behind() && self.schedule.timers.waits_for_successor(self.turn.time.steady) {
+            if member.peers_may_have_missing_messages() && self.schedule.timers.waits_for_successor(self.turn.time.steady) {
                 return;
             }
         }
         let messages: Vec<_> =
-            due.timers.iter().map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
+            due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
         // The space is checked here for the whole batch, since its progress must not be stored without its messages.
-        let frees_file = self.turn.view.expiring().is_some() && due.timers.iter().all(|timer| timer.waits_on);
-        let before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
-        let fits = (before_last as u64) < self.turn.view.room_for_pending();
-        let has_room = due.delivery == Delivery::Escape || fits || frees_file;
-        if !has_room || messages.iter().any(|message| matches!(message, Err(Undelivered::NotYet))) {
+        let frees_file = self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+        let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
+        let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending();
+        let has_space = due.delivery == Delivery::Escape || fits || frees_file;
+        if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending))) {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
         let messages: Vec<_> = messages.into_iter().flatten().collect();
         if due.delivery == Delivery::Escape {
-            return self.schedule.timers.escape(messages, due.progress);
+            return self.schedule.timers.begin_escape(messages, due.progress);
         }
         // A write that fails takes all that follows it, so the progress is never there without its messages.
-        let record = |progress: &Progress| {
+        let record = |progress: &TimerProgress| {
             system_message(
                 topic_name::TIMER_PROGRESS,
                 now,
@@ -63,7 +63,7 @@ impl Core {
                 progress.encode().into(),
             )
         };
-        let opening = (!messages.is_empty()).then(|| NewMessage { flag: timers::OPENS_BATCH, ..record(&due.before) });
+        let opening = (!messages.is_empty()).then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..record(&due.progress_before) });
         actions.extend(opening.into_iter().chain(messages).chain([record(&due.progress)]).map(|message| {
             let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
             Action::Append { messages: Append { messages: smallvec![message] }, then }
@@ -73,12 +73,12 @@ impl Core {
 
 /// How this broker would deliver timers now.
 pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
-    let duty = leadership.delivers(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
-    schedule.timers.delivery(turn, duty)
+    let mode = leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+    schedule.timers.ready_mode(turn, mode)
 }
 
 /// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
-pub(crate) fn keep_timers(
+pub(crate) fn maintain_timers(
     catalogue: &Catalogue,
     schedule: &mut Schedule,
     leadership: &Leadership,
@@ -86,35 +86,35 @@ pub(crate) fn keep_timers(
     actions: &mut Vec<Action>,
 ) {
     // Who may be elected goes by the log where it can: the master may be further than what survives it.
-    let asks =
-        leadership.replica().map_or(leadership.in_group().is_none(), |replica| replica.for_links().master_is_java);
-    let follows = turn.is_slave() && asks && leadership.replicas.following.is_some();
-    if schedule.timers.asks_master(turn, follows) {
+    let needs_checkpoint =
+        leadership.replica().map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
+    let is_following = turn.is_slave() && needs_checkpoint && leadership.links.following.is_some();
+    if schedule.timers.poll_master_query(turn, is_following) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
-        actions.push(Action::AskSource { command, then: AfterCall::Timers });
+        actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
-    for message in schedule.timers.to_escape(turn.time.steady) {
+    for message in schedule.timers.take_unsent(turn.time.steady) {
         actions.push(escape(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
     }
 }
 
 /// Another member has answered code 60.
-pub(crate) fn timers_told(schedule: &mut Schedule, answer: &Command) {
-    if answer.code == response::SUCCESS
-        && let Some(heard) = Heard::decode(&answer.body.to_bytes())
+pub(crate) fn on_checkpoint_response(schedule: &mut Schedule, response: &Command) {
+    if response.code == response::SUCCESS
+        && let Some(progress) = ExternalProgress::decode(&response.body.to_bytes())
     {
-        schedule.timers.hear(heard);
+        schedule.timers.report_progress(progress);
     }
 }
 
-pub(crate) fn timer_appended(
+pub(crate) fn on_timer_appended(
     schedule: &mut Schedule,
     stats: &mut Stats,
     turn: &Turn,
     topic: &Arc<str>,
     result: Result<Appended, Error>,
 ) {
-    schedule.timers.appended(turn.view.log_range().1);
+    schedule.timers.on_appended(turn.view.log_range().1);
     let broker = &turn.identity;
     match (&**topic, result) {
         (topic_name::TIMER_PROGRESS, Ok(_)) => {}
@@ -122,7 +122,7 @@ pub(crate) fn timer_appended(
             tracing::warn!(%broker, %error, "timers not delivered yet");
             schedule.timers.pause(turn.time.steady);
         }
-        (_, Ok(appended)) => stats.appended(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
+        (_, Ok(appended)) => stats.record_append(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
         (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
             tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
         }
@@ -131,35 +131,35 @@ pub(crate) fn timer_appended(
 }
 
 /// The message as it is delivered, or appended to wait on.
-fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, Undelivered> {
-    let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
+    let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
     let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
     let mut message = match due_message(catalogue, turn, &timer.record) {
         Ok(message) if is_allowed(&message.topic) => message,
         // A recall stays in force until its slot is over, whatever happens to its topic.
-        Err(Undelivered::Cancelled) if timer.waits_on && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
-            NewMessage::of_record(&record, &timer.record)
+        Err(UndeliveredReason::Cancelled) if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
+            NewMessage::from_record(&record, &timer.record)
         }
-        Err(reason @ (Undelivered::NotYet | Undelivered::Cancelled)) => return Err(reason),
-        Ok(_) | Err(Undelivered::Unreadable) => {
+        Err(reason @ (UndeliveredReason::TopicDeletionPending | UndeliveredReason::Cancelled)) => return Err(reason),
+        Ok(_) | Err(UndeliveredReason::Unreadable) => {
             tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
-            return Err(Undelivered::Unreadable);
+            return Err(UndeliveredReason::Unreadable);
         }
     };
-    message.prepared_transaction_offset = timers::origin(record.physical_offset);
-    if timer.waits_on {
+    message.prepared_transaction_offset = timers::timer_backlink(record.physical_offset);
+    if timer.should_requeue {
         (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
     } else {
-        if let Some(stamped) = stamped(&record, turn.time.wall) {
-            message.properties = stamped.into();
+        if let Some(stamped_properties) = stamped_properties(&record, turn.time.wall) {
+            message.properties = stamped_properties.into();
         }
-        property_limit::fit(&mut message);
+        property_limit::shrink_to_limit(&mut message);
     }
     Ok(message)
 }
 
 /// The properties with the times at which the timer came and went, as Java adds them; none when they are not UTF-8.
-fn stamped(record: &RecordView<'_>, now: Millis) -> Option<String> {
+fn stamped_properties(record: &RecordView<'_>, now: Millis) -> Option<String> {
     let mut text = str::from_utf8(record.properties).ok()?.to_owned();
     properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
     properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
@@ -174,10 +174,10 @@ mod tests {
 
     use super::*;
     use crate::broker::testing::Bench;
-    use crate::quorum::testing::leader;
+    use crate::quorum::testing::elected_leader;
 
     /// Of two timers the first is damaged. How many come, and whether the log says that they are done with.
-    fn goes_on(in_group: bool) -> (i64, bool) {
+    fn deliver_after_corruption(in_group: bool) -> (i64, bool) {
         let mut bench = Bench::new();
         bench.create_topic("t");
         for body in ["one", "two"] {
@@ -187,7 +187,7 @@ mod tests {
         let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", 88).unwrap();
         if in_group {
-            (bench.machine.core.leadership.log, _) = leader(bench.now.steady.plus(900), 3);
+            (bench.machine.core.ha.log, _) = elected_leader(bench.now.steady.plus(900), 3);
         }
         bench.pass(900);
         let end = |topic| bench.machine.store.view().queue_range(topic, QueueId(0)).max.0;
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_that_is_damaged_here_is_left_to_the_next_leader() {
-        assert_eq!([true, false].map(goes_on), [(0, false), (1, true)]);
+    fn corrupt_timer_is_left_to_the_next_leader() {
+        assert_eq!([true, false].map(deliver_after_corruption), [(0, false), (1, true)]);
     }
 }

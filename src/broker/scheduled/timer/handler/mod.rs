@@ -20,18 +20,18 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 pub(crate) fn checkpoint(turn: &Turn) -> Command {
     let without_wheel =
         || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
-    Command { body: turn.view.timers().map_or_else(without_wheel, |wheel| wheel.checkpoint.clone()).into(), ..ok() }
+    Command { body: turn.view.timer_metrics().map_or_else(without_wheel, |wheel| wheel.checkpoint.clone()).into(), ..ok() }
 }
 
 /// GET_TIMER_METRICS: what a Java slave copies.
 pub(crate) fn metrics(catalogue: &Catalogue, turn: &Turn) -> Command {
     let mut metrics = TimerMetrics { data_version: UNVERSIONED, ..TimerMetrics::default() };
-    if let Some(wheel) = turn.view.timers() {
-        metrics.data_version = DataVersion::new(wheel.taken.wall);
-        for (topic, timers) in wheel.of_topics(catalogue.topics.names()) {
+    if let Some(wheel) = turn.view.timer_metrics() {
+        metrics.data_version = DataVersion::new(wheel.sampled_at.wall);
+        for (topic, timers) in wheel.for_topics(catalogue.topics.names()) {
             metrics
                 .timing_count
-                .insert(topic.to_string(), TimerCount { count: timers.waiting, time_stamp: wheel.taken.wall.0 });
+                .insert(topic.to_string(), TimerCount { count: timers.waiting, time_stamp: wheel.sampled_at.wall.0 });
         }
     }
     ok_json(&metrics)

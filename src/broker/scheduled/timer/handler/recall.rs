@@ -16,16 +16,16 @@ use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
-use crate::broker::engine::internal_messages::put_in_slot;
+use crate::broker::engine::internal_messages::move_to_timer_slot;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
-use crate::broker::requests::check_needs;
-use crate::broker::responses::handler::answer_repetition;
-use crate::broker::responses::waiters::Goal;
-use crate::broker::responses::{After, Answer};
-use crate::broker::scheduled::timer::recent_recalls::Recent;
+use crate::broker::requests::check_requirements;
+use crate::broker::responses::handler::respond_to_duplicate;
+use crate::broker::responses::waiters::Durability;
+use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::scheduled::timer::recent_recalls::RecallState;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{RecallRequest, RecallResponse};
@@ -33,10 +33,10 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::recall::RecallHandle;
 use crate::protocol::record::{BodyCrc, RecordView};
-use crate::protocol::requests::Needs;
+use crate::protocol::requests::Requirement;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, KeyQuery, NewMessage, Patience, ReadError, View};
+use crate::store::{Append, Appended, KeyQuery, NewMessage, ReadMode, ReadError, View};
 
 const TAG: &str = "_RECALL_TAG_";
 
@@ -51,7 +51,7 @@ pub struct Recall {
 
 /// What the index knows of the timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TimerStatus {
     /// Nothing: it waits, or the index is switched off.
     Unknown,
     /// It was recalled before.
@@ -67,7 +67,7 @@ pub(crate) fn handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -
     (!topic_name::is_retry(topic)).then(|| handle.encode().into())
 }
 
-/// Checks a recall and has its timer looked up; [`looked_up`] follows.
+/// Checks a recall and has its timer looked up; [`on_lookup_done`] follows.
 pub(crate) fn recall(
     catalogue: &Catalogue,
     turn: &Turn,
@@ -76,62 +76,62 @@ pub(crate) fn recall(
     command: &Command,
 ) -> Result<Action, Error> {
     let header = RecallRequest::decode(&command.ext)?;
-    let handle = check(catalogue, turn, &header)?;
+    let handle = validate_request(catalogue, turn, &header)?;
     let producer_group = header.producer_group.filter(|group| topic_name::has_legal_characters(group));
     let producer_group = producer_group.unwrap_or_default().to_owned();
     Ok(Action::Scan(Arc::new(Recall { to, handle, client: client.remote, producer_group })))
 }
 
 /// The index was asked: the recall is appended, unless that has happened before.
-pub(in crate::broker) fn looked_up(core: &mut Core, recall: Box<Recall>, fate: Fate, actions: &mut Vec<Action>) {
-    let Core { catalogue, leadership, answers, schedule, turn, .. } = core;
+pub(in crate::broker) fn on_lookup_done(core: &mut Core, recall: Box<Recall>, status: TimerStatus, actions: &mut Vec<Action>) {
+    let Core { metadata: catalogue, ha: leadership, responses: answers, schedule, turn, .. } = core;
     let (to, key, recent) = (recall.to, recall.key(), &mut schedule.timers.recalls);
-    let goal = check_needs(catalogue, leadership, answers, turn, request::RECALL_MESSAGE, Needs::Write)
-        .and_then(|()| leadership.goal(turn, true));
-    let refusal = match (goal, recent.get(&key)) {
+    let goal = check_requirements(catalogue, leadership, answers, turn, request::RECALL_MESSAGE, Requirement::Write)
+        .and_then(|()| leadership.durability_goal(turn, true));
+    let rejection = match (goal, recent.get(&key)) {
         (Err(error), _) => error,
         // The append of the first recall may still fail.
-        (Ok(_), Some(Recent::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
-        (Ok(_), Some(Recent::Written)) => return repeat(core, &recall, actions),
-        (Ok(_), None) if fate == Fate::Recalled => return repeat(core, &recall, actions),
-        (Ok(_), None) if fate == Fate::Delivered || recall.handle.time <= turn.time.wall => due_already(),
+        (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
+        (Ok(_), Some(RecallState::Written)) => return respond_to_duplicate(core, &recall, actions),
+        (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_duplicate(core, &recall, actions),
+        (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => already_due_error(),
         (Ok(goal), None) => {
             recent.begin(&key);
             let messages = Append { messages: smallvec![recall.message(turn)] };
-            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, goal } });
+            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability: goal } });
         }
     };
-    actions.push(Action::Reply { to, response: refusal.to_response() });
+    actions.push(Action::Reply { to, response: rejection.to_response() });
 }
 
-fn repeat(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
+fn respond_to_duplicate(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
     let response = recall.response(&core.turn);
-    answer_repetition(core, recall.to, response, actions);
+    respond_to_duplicate(core, recall.to, response, actions);
 }
 
 /// The recall is in the log, or not.
-pub(in crate::broker) fn appended(
+pub(in crate::broker) fn on_appended(
     core: &mut Core,
     recall: &Recall,
-    goal: Goal,
+    goal: Durability,
     result: Result<Appended, Error>,
     actions: &mut Vec<Action>,
 ) {
     core.schedule.timers.recalls.finish(&recall.key(), result.is_ok());
     let answer = match result {
         Ok(Appended { end, .. }) => {
-            Answer { response: recall.response(&core.turn), after: After::Stored { goal, end } }
+            GatedResponse { response: recall.response(&core.turn), gate: ResponseGate::Stored { durability: goal, end } }
         }
         Err(error) => error.to_response().into(),
     };
-    core.answer(recall.to, answer, actions);
+    core.respond(recall.to, answer, actions);
 }
 
-fn due_already() -> Error {
+fn already_due_error() -> Error {
     Error::RecallIllegal { reason: "timestamp invalid: the message is due already".to_owned() }
 }
 
-fn check(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
+fn validate_request(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
     let options = &turn.config.timers;
     if !options.recall {
         return Err(Error::RecallDisabled);
@@ -142,14 +142,14 @@ fn check(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'_>) -> Resu
     catalogue.topic(header.topic)?;
     let illegal = |reason: String| Error::RecallIllegal { reason };
     let handle = RecallHandle::decode(header.recall_handle).map_err(|error| illegal(error.to_string()))?;
-    let left = handle.time.since(turn.time.wall);
+    let remaining_millis = handle.time.since(turn.time.wall);
     Err(illegal(if handle.topic != header.topic {
         format!("topic not match: the handle is one of {}", handle.topic)
     } else if handle.broker != turn.identity.name {
         format!("the handle is one of the broker {}", handle.broker)
-    } else if left <= 0 {
-        return Err(due_already());
-    } else if left > options.delay_max_millis {
+    } else if remaining_millis <= 0 {
+        return Err(already_due_error());
+    } else if remaining_millis > options.delay_max_millis {
         "timestamp invalid: it is further away than timerMaxDelaySec".to_owned()
     } else if !options.enabled {
         return Err(Error::TimerDisabled);
@@ -194,7 +194,7 @@ impl Recall {
             properties: properties.into(),
             body: Bytes::from_static(b"0"),
         };
-        put_in_slot(&mut message, self.slot());
+        move_to_timer_slot(&mut message, self.slot());
         message
     }
 
@@ -207,7 +207,7 @@ impl Recall {
 
     /// Whether the index has a record of `topic` with this key that has waited in the timer's slot.
     fn is_indexed(&self, view: &View, topic: &str, key: &str) -> Result<bool, ReadError> {
-        let query = KeyQuery { topic, key, tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
+        let query = KeyQuery { topic, key, is_tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
         let (found, slot) = (view.query_key(&query).map_err(ReadError::Failed)?.records, self.slot().to_string());
         let mut records = found.iter().filter_map(|bytes| RecordView::parse(bytes, BodyCrc::Trust).ok());
         Ok(records.any(|record| record.property(key::TIMER_OUT_MS) == Some(&slot)))
@@ -215,22 +215,22 @@ impl Recall {
 }
 
 impl Scan for Recall {
-    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
-        if patience == Patience::CachedOnly {
+    fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let fate = if self.is_indexed(view, topic_name::WHEEL_TIMER, &self.key())? {
-            Fate::Recalled
+        let status = if self.is_indexed(view, topic_name::WHEEL_TIMER, &self.key())? {
+            TimerStatus::Recalled
         } else if self.is_indexed(view, &self.handle.topic, &self.handle.unique_key)? {
-            Fate::Delivered
+            TimerStatus::Delivered
         } else {
-            Fate::Unknown
+            TimerStatus::Unknown
         };
-        Ok(Event::RecallLookedUp { recall: Box::new(self.clone()), fate })
+        Ok(Event::RecallLookedUp { recall: Box::new(self.clone()), status })
     }
 
     /// A recall that is stored twice does no harm to messages.
-    fn failed(&self, _: String) -> Event {
-        Event::RecallLookedUp { recall: Box::new(self.clone()), fate: Fate::Unknown }
+    fn failure_event(&self, _: String) -> Event {
+        Event::RecallLookedUp { recall: Box::new(self.clone()), status: TimerStatus::Unknown }
     }
 }
