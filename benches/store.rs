@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
-use mqcontainer::store::{Append, NewMessage, Options, ReadMode, Progress, ReadRequest, Store};
+use mqcontainer::store::{Append, NewMessage, Options, Progress, ReadMode, ReadRequest, Store};
 
 const MESSAGES: usize = 200_000;
 const QUEUES: i32 = 4;

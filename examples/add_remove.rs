@@ -5,7 +5,7 @@
 
 mod support;
 
-use support::{ExampleResult, TestClient, RunningContainer, broker_table, free_port, java_conf};
+use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port, java_conf};
 
 #[tokio::main]
 async fn main() -> ExampleResult<()> {

@@ -11,7 +11,7 @@
 mod support;
 
 mod cost {
-    pub mod parts;
+    pub mod stages;
     pub mod turn;
 }
 
@@ -19,12 +19,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use bytes::BytesMut;
-use cost::parts;
+use cost::stages;
 use dhat::{HeapStats, Profiler};
 use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
-use support::{Outcome, NO_FAST_FAILURE, Peer, Running, broker_table, free_port};
+use support::{NO_FAST_FAILURE, Outcome, Peer, Running, broker_table, free_port};
 
 #[global_allocator]
 static ALLOCATOR: dhat::Alloc = dhat::Alloc;
@@ -207,7 +207,7 @@ async fn measure_once(path: &RequestPath, running: &Running, client: &mut RawCli
 fn no_path_exceeds_its_budget() -> Outcome<()> {
     let _profiler = Profiler::builder().testing().build();
     let mut over_budget = Vec::new();
-    for stage in parts::measure() {
+    for stage in stages::measure() {
         let ((allocations, bytes), (max_allocations, max_bytes)) = (stage.measured, stage.budget);
         println!("{:<36} {allocations:.2} allocations, {bytes:.0} bytes", stage.name);
         if allocations > max_allocations || bytes > max_bytes {

@@ -12,10 +12,10 @@ mod faults {
 
     // Code that several of the suites above share.
     pub mod disk;
-    pub mod draws;
     pub mod journal;
     pub mod load;
-    pub mod world;
+    pub mod namespaces;
+    pub mod rng;
 }
 
 use faults::*;

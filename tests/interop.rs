@@ -22,7 +22,7 @@
 mod support;
 
 mod interop {
-    pub mod acting;
+    pub mod acting_master;
     pub mod admin;
     pub mod consume;
     pub mod controller;
@@ -34,7 +34,7 @@ mod interop {
     pub mod java_namesrv;
     pub mod lite_topics;
     pub mod order;
-    pub mod pending;
+    pub mod pending_state;
     pub mod pop;
     pub mod prometheus;
     pub mod promtool;

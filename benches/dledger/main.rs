@@ -17,15 +17,15 @@
 
 #[path = "../harness/mod.rs"]
 mod harness;
-mod outcome;
-mod page;
+mod markdown;
+mod results;
 
 use clap::Parser;
 
 use harness::deployment::{Group, Kind, Layout};
 use harness::replicated::{Replicated, Settings, Work};
 use harness::{machine, process};
-use outcome::{Report, Sample};
+use results::{Report, Sample};
 
 /// What a majority costs
 #[derive(Parser, Clone, Debug)]
@@ -50,7 +50,12 @@ fn main() {
     let arguments = Arguments { settings: arguments.settings.with_quick_overrides(), ..arguments };
     let settings = &arguments.settings;
     let java = (!settings.no_java).then(process::java_class_path);
-    let mut layouts = vec![DLEDGER_ONE_PROCESS, MASTER_SLAVE_ONE_PROCESS, DLEDGER_SEPARATE_PROCESSES, MASTER_SLAVE_SEPARATE_PROCESSES];
+    let mut layouts = vec![
+        DLEDGER_ONE_PROCESS,
+        MASTER_SLAVE_ONE_PROCESS,
+        DLEDGER_SEPARATE_PROCESSES,
+        MASTER_SLAVE_SEPARATE_PROCESSES,
+    ];
     layouts.extend(java.is_some().then_some(JAVA_DLEDGER));
     let mut samples: Vec<Sample> = Vec::new();
     for round in 0..settings.rounds {
@@ -60,8 +65,8 @@ fn main() {
         }
     }
     let report = Report::new(&arguments, &layouts, samples);
-    println!("{}", page::render(&report));
-    page::write(&report, &settings.out("dledger"));
+    println!("{}", markdown::render(&report));
+    markdown::write(&report, &settings.out("dledger"));
 }
 
 /// One run of one deployment.

@@ -195,7 +195,8 @@ impl Deployment {
     /// Until the NameServer knows all brokers, and of a DLedger group the leader.
     fn await_all(&mut self) {
         let (brokers, needs_leader) = (self.brokers, self.launcher.plan.group == Group::Dledger);
-        let is_complete = |cluster: &ClusterInfo| broker_count(cluster) >= brokers && (!needs_leader || has_master(cluster));
+        let is_complete =
+            |cluster: &ClusterInfo| broker_count(cluster) >= brokers && (!needs_leader || has_master(cluster));
         await_brokers(&self.namesrv, is_complete, &mut self.servers);
     }
 
@@ -378,7 +379,14 @@ impl Launcher {
         let flush = if self.plan.sync_flush { "flushDiskType=SYNC_FLUSH\n" } else { "" };
         let extra_lines = format!("{flush}{member}{}{lines}", self.plan.conf);
         let name = format!("broker-{number}");
-        let broker = deployment::Broker { name: &name, id, port: ports[index], namesrv, store: &store, extra_lines: &extra_lines };
+        let broker = deployment::Broker {
+            name: &name,
+            id,
+            port: ports[index],
+            namesrv,
+            store: &store,
+            extra_lines: &extra_lines,
+        };
         self.write(&file, &broker.conf())
     }
 

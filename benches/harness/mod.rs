@@ -15,10 +15,10 @@
 pub use mqcontainer::bench::chart;
 
 pub mod deployment;
-pub mod figures;
 pub mod flood;
 pub mod generator;
 pub mod machine;
+pub mod output;
 pub mod process;
 pub mod replicated;
 pub mod scrape;

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use super::chart::BarPanel;
-use super::figures::{median, format_number};
+use super::output::{format_number, median};
 
 /// One figure: medians, one for each deployment; `None` where it was not measured.
 #[derive(Clone, Debug, Serialize)]
@@ -70,7 +70,10 @@ impl<Column: Copy + PartialEq> Table<Column> {
     /// For a page, with the ratio of two columns at the end if wanted.
     pub fn markdown(&self, column_title: impl Fn(Column) -> String, ratio: Option<(Column, Column)>) -> String {
         let mut names: Vec<String> = self.deployments.iter().map(|column| column_title(*column)).collect();
-        names.extend(ratio.map(|(numerator, denominator)| format!("{} / {}", column_title(numerator), column_title(denominator))));
+        names
+            .extend(ratio.map(|(numerator, denominator)| {
+                format!("{} / {}", column_title(numerator), column_title(denominator))
+            }));
         let mut text = format!("| | {} |\n|{}\n", names.join(" | "), "---|".repeat(names.len() + 1));
         for Row { name, unit, medians } in &self.medians {
             let mut cells: Vec<String> = medians.iter().copied().map(cell).collect();

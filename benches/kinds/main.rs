@@ -24,7 +24,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{median, format_number};
+use harness::figures::{format_number, median};
 use harness::machine::{self, Machine};
 
 /// Work that a program of benches/java does: `class namesrv warmupSeconds seconds`, which prints "begin", and "end" with the pieces since.
@@ -113,7 +113,13 @@ fn compare(arguments: &Arguments, load: &Load, java: &str) {
     let ratios = servers[0].1.iter().zip(&servers[1].1).map(|(native, java_value)| format_number(native / java_value));
     println!("{}, round by round: {}", load.name, ratios.collect::<Vec<_>>().join(" "));
     let [native, java_value] = servers.map(|(_, samples)| median(samples).expect("at least one round"));
-    println!("{}: {} us of server CPU, Java {} us, ratio {}", load.name, format_number(native), format_number(java_value), format_number(native / java_value));
+    println!(
+        "{}: {} us of server CPU, Java {} us, ratio {}",
+        load.name,
+        format_number(native),
+        format_number(java_value),
+        format_number(native / java_value)
+    );
 }
 
 /// One run of a load: the server's CPU for each piece of work.

@@ -36,7 +36,8 @@ pub fn measure(count: u32, deploy: impl Fn() -> Deployment) {
 
 fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, property): (&str, &str)) {
     let delay = |number: u32| DELAY_SECONDS.start + number * STRIDE % (DELAY_SECONDS.end - DELAY_SECONDS.start);
-    let frames: Vec<Bytes> = DELAY_SECONDS.map(|number| oneway(send("waiting", property, delay(number).into()))).collect();
+    let frames: Vec<Bytes> =
+        DELAY_SECONDS.map(|number| oneway(send("waiting", property, delay(number).into()))).collect();
     let mut broker = Connection::to_broker(deployment);
     broker.send_all(frames.iter().cycle().take(count as usize));
     assert_eq!(broker.max_offset(stored_in), count);

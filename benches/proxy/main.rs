@@ -18,7 +18,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 mod idle;
-mod light;
+mod light_client;
 mod load;
 mod server;
 #[path = "../../tests/support/mod.rs"]
@@ -31,7 +31,7 @@ use std::time::Instant;
 use clap::Parser;
 use serde::Serialize;
 
-use harness::figures::{PROXY_SECTION, performance_page, publish, format_number};
+use harness::figures::{PROXY_SECTION, format_number, performance_page, publish};
 use harness::machine::{self, Machine};
 use harness::table::{Figure, Table};
 use load::{Client, Measurement};
@@ -168,7 +168,7 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
         load_average: machine::load_average(),
         send: client.run(server, "send", &server.grpc, seconds, 0),
         paced: Attempts::make(attempts, || client.run(server, "send", &server.grpc, seconds / 2.0, RATE)),
-        light: Attempts::make(attempts, || light::send(server, seconds / 2.0, RATE)),
+        light: Attempts::make(attempts, || light_client::send(server, seconds / 2.0, RATE)),
         receive: client.run(server, "receive", &server.grpc, seconds, 0),
         direct: client.run(server, "remoting", &server.namesrv, seconds / 2.0, 0),
         forwarded: (server.kind == Kind::Ours)
@@ -179,15 +179,14 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
     measure_server(&native, 1.0, 1);
     measure_server(&java, 1.0, 1);
     let runs = (0..arguments.rounds).flat_map(|_| [(&native, &java), (&java, &native)]);
-    runs
-        .map(|(server, other)| {
-            other.paused(|| {
-                // What has come due while it was stopped is not counted.
-                measure_server(server, 1.0, 1);
-                measure_server(server, arguments.seconds, ATTEMPTS_MAX)
-            })
+    runs.map(|(server, other)| {
+        other.paused(|| {
+            // What has come due while it was stopped is not counted.
+            measure_server(server, 1.0, 1);
+            measure_server(server, arguments.seconds, ATTEMPTS_MAX)
         })
-        .collect()
+    })
+    .collect()
 }
 
 fn table(samples: &[Sample]) -> Table<Kind> {

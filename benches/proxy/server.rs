@@ -37,7 +37,8 @@ impl Server {
     pub fn native(program: &Path, extra_config: &str) -> Server {
         Server::start(Kind::Ours, program, |dir, namesrv, [grpc, remoting]| {
             let container = deployment::container(free_port(), namesrv, &[dir.join("broker.conf")], None);
-            let toml = format!("{container}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{extra_config}");
+            let toml =
+                format!("{container}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{extra_config}");
             run(program, dir, "server", &toml)
         })
     }
@@ -64,8 +65,14 @@ impl Server {
         let mut name_server = run(program, path, "namesrv", &deployment::namesrv(free_port(), ports[0], path));
         await_port(&namesrv, &mut name_server);
         let store = path.join("store");
-        let conf =
-            deployment::Broker { name: "broker-a", id: 0, port: ports[1], namesrv: &namesrv, store: &store, extra_lines: "" };
+        let conf = deployment::Broker {
+            name: "broker-a",
+            id: 0,
+            port: ports[1],
+            namesrv: &namesrv,
+            store: &store,
+            extra_lines: "",
+        };
         fs::write(path.join("broker.conf"), conf.conf()).unwrap();
         let mut process = server(path, &namesrv, [ports[2], ports[3]]);
         await_port(&broker, &mut process);

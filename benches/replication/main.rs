@@ -18,15 +18,15 @@
 
 #[path = "../harness/mod.rs"]
 mod harness;
-mod outcome;
-mod page;
+mod markdown;
+mod results;
 
 use clap::Parser;
 
 use harness::deployment::Kind;
 use harness::replicated::{Replicated, Settings, Work};
 use harness::{machine, process};
-use outcome::{Report, Sample};
+use results::{Report, Sample};
 
 /// What a copy costs and how late it is
 #[derive(Parser, Clone, Debug)]
@@ -55,8 +55,8 @@ fn main() {
         }
     }
     let report = Report::new(&arguments, &kinds, samples);
-    println!("{}", page::render(&report));
-    page::write(&report, &settings.out("replication"));
+    println!("{}", markdown::render(&report));
+    markdown::write(&report, &settings.out("replication"));
 }
 
 /// One run of one deployment.

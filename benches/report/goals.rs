@@ -173,7 +173,8 @@ fn colocation(results: &Results) -> Vec<Goal> {
 
 fn isolation(results: &Results) -> Vec<Goal> {
     let goal = |heavy_load: HeavyLoad| {
-        let text = format!("neighbour's p99 while a broker is saturated by {}: multiple of its p99 alone", heavy_load.name());
+        let text =
+            format!("neighbour's p99 while a broker is saturated by {}: multiple of its p99 alone", heavy_load.name());
         Goal::new(&text, "", AtMost(3.0), neighbour_p99_ratio(results, heavy_load, OneContainer))
     };
     HeavyLoad::ALL.map(goal).into()

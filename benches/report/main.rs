@@ -20,20 +20,20 @@
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
 
-mod fleet;
-#[path = "../floor/mod.rs"]
-mod floor;
+#[path = "../baseline/mod.rs"]
+mod baseline;
 mod goals;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod loads;
+mod markdown;
+mod multi_broker;
 mod neighbours;
-mod page;
-mod peers;
 mod restarts;
 mod results;
 mod rows;
 mod scale;
+mod single_broker;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -97,7 +97,7 @@ pub struct Arguments {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Subprogram {
-    Floor(floor::Arguments),
+    Floor(baseline::Arguments),
 }
 
 impl Arguments {
@@ -184,7 +184,7 @@ impl BenchRun {
 fn main() {
     let mut arguments = Arguments::parse();
     if let Some(Subprogram::Floor(baseline_arguments)) = &arguments.other {
-        floor::run(baseline_arguments);
+        baseline::run(baseline_arguments);
     }
     if arguments.quick {
         arguments = Arguments { rounds: 1, seconds: 0.4, warmup: 0.2, ..arguments };
@@ -205,26 +205,29 @@ fn main() {
         results = Results::read(&out);
         eprintln!("{} rows in {:.1} minutes", wanted.len(), started_at.elapsed().as_secs_f64() / 60.0);
     }
-    page::write(&results, &out);
+    markdown::write(&results, &out);
 }
 
 /// In phases, so that servers start as seldom as possible.
 fn measure(session: &mut BenchRun, wanted: &[Scenario]) {
     for sync_flush in [false, true] {
-        let single_broker_rows: Vec<Scenario> = wanted.iter().copied().filter(|work| work.single_broker_sync_flush() == Some(sync_flush)).collect();
-        session.attempt("peers", |session| peers::measure(session, sync_flush, &single_broker_rows));
+        let single_broker_rows: Vec<Scenario> =
+            wanted.iter().copied().filter(|work| work.single_broker_sync_flush() == Some(sync_flush)).collect();
+        session.attempt("peers", |session| single_broker::measure(session, sync_flush, &single_broker_rows));
     }
     for work in wanted {
         match *work {
             Scenario::Cold => {
-                session.attempt(&work.name(), peers::cold);
+                session.attempt(&work.name(), single_broker::cold);
             }
-            Scenario::Brokers { brokers } => fleet::brokers(session, brokers),
+            Scenario::Brokers { brokers } => multi_broker::brokers(session, brokers),
             _ => {}
         }
     }
-    let heavy_loads: Vec<HeavyLoad> =
-        wanted.iter().filter_map(|work| if let Scenario::Neighbour { heavy_load } = work { Some(*heavy_load) } else { None }).collect();
+    let heavy_loads: Vec<HeavyLoad> = wanted
+        .iter()
+        .filter_map(|work| if let Scenario::Neighbour { heavy_load } = work { Some(*heavy_load) } else { None })
+        .collect();
     neighbours::measure(session, &heavy_loads);
     let millions: Vec<u64> = wanted
         .iter()

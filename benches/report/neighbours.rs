@@ -41,8 +41,11 @@ pub fn measure(session: &mut BenchRun, heavy_loads: &[HeavyLoad]) {
     let mut samples: BTreeMap<HeavyLoad, BTreeMap<Kind, Vec<MetricValues>>> = BTreeMap::new();
     for kind in session.kinds(&[Kind::OneContainer, Kind::Processes, Kind::JavaContainer]) {
         // No goal is read from Java's cold readers, and its brokers would be stopped and started for them.
-        let skipped = |heavy_load: HeavyLoad| kind == Kind::JavaContainer && heavy_load == HeavyLoad::ColdReaders && !session.arguments.full;
-        let heavy_loads: Vec<HeavyLoad> = heavy_loads.iter().copied().filter(|heavy_load| !skipped(*heavy_load)).collect();
+        let skipped = |heavy_load: HeavyLoad| {
+            kind == Kind::JavaContainer && heavy_load == HeavyLoad::ColdReaders && !session.arguments.full
+        };
+        let heavy_loads: Vec<HeavyLoad> =
+            heavy_loads.iter().copied().filter(|heavy_load| !skipped(*heavy_load)).collect();
         if heavy_loads.is_empty() {
             continue;
         }
@@ -106,7 +109,8 @@ impl<'s> NeighbourSetup<'s> {
     fn round(&self, heavy_load: HeavyLoad, round: usize) -> MetricValues {
         let arguments = &self.session.arguments;
         let generator = arguments.generator();
-        let light = [vec!["--broker".to_owned(), "broker-0".to_owned()], LIGHT_LOAD_OPTIONS.map(str::to_owned).into()].concat();
+        let light =
+            [vec!["--broker".to_owned(), "broker-0".to_owned()], LIGHT_LOAD_OPTIONS.map(str::to_owned).into()].concat();
         let seconds = arguments.seconds * 3.0;
         let client = LoadRunner { warmup: arguments.warmup, ..self.client(&generator, seconds) };
         let alone = client.send("light", 1024, 4, &light);

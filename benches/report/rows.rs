@@ -102,7 +102,9 @@ impl Scenario {
     /// Rows that goals are read from.
     pub fn is_goal(self) -> bool {
         match self {
-            Scenario::Send { mode, bytes, connections, .. } => mode != Mode::Batch && bytes == 1024 && connections == 16,
+            Scenario::Send { mode, bytes, connections, .. } => {
+                mode != Mode::Batch && bytes == 1024 && connections == 16
+            }
             Scenario::Rate { .. } | Scenario::Tail { .. } | Scenario::Neighbour { .. } => true,
             _ => false,
         }

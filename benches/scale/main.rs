@@ -22,7 +22,7 @@
 mod clients;
 #[path = "../harness/mod.rs"]
 mod harness;
-mod outcome;
+mod results;
 mod scrapes;
 mod topics;
 
@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use outcome::{MetricValues, Report};
+use results::{MetricValues, Report};
 
 /// What many topics, groups, connections and brokers cost
 #[derive(Parser, Clone, Debug)]

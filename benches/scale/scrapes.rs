@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::deployment::Deployment;
-use crate::outcome::MetricValues;
+use crate::results::MetricValues;
 use crate::topics::{self, Mode};
 use crate::{Arguments, as_f64, memory};
 

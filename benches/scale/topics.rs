@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::deployment::Deployment;
 use crate::harness::generator::{Generator, Load, millis};
-use crate::outcome::MetricValues;
+use crate::results::MetricValues;
 use crate::{Arguments, cpu_of, descriptors, memory};
 
 /// How messages are sent.

@@ -10,9 +10,9 @@
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
 
-mod bare;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod syscall_baseline;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{median, format_number};
+use harness::figures::{format_number, median};
 use harness::flood;
 use harness::generator::{self, Generator};
 use harness::machine::Machine;
@@ -131,7 +131,11 @@ fn main() {
         let mut runs: Vec<_> = participants.map(|server| (server, (Vec::new(), Vec::new()))).collect();
         let mut baseline = Vec::new();
         for round in 0..arguments.rounds {
-            baseline.extend((name == LOW_LOAD).then(bare::low_load).or_else(|| (name == BATCH).then(bare::write)));
+            baseline.extend(
+                (name == LOW_LOAD)
+                    .then(syscall_baseline::low_load)
+                    .or_else(|| (name == BATCH).then(syscall_baseline::write)),
+            );
             // Whoever comes second finds the pages that the first has left to be written, so each is first in turn.
             let count = runs.len();
             for number in 0..count {
@@ -141,9 +145,10 @@ fn main() {
         }
         let this_build: Vec<f64> = runs[0].1.0.clone();
         for ((server, _), (cpu, turns)) in runs {
-            let share = median(this_build.iter().zip(&cpu).map(|(this_build, other)| this_build / other).collect()).unwrap();
-            let [cpu, turns] =
-                [cpu, turns.into_iter().flatten().collect()].map(|all| median(all).map_or("-".to_owned(), format_number));
+            let share =
+                median(this_build.iter().zip(&cpu).map(|(this_build, other)| this_build / other).collect()).unwrap();
+            let [cpu, turns] = [cpu, turns.into_iter().flatten().collect()]
+                .map(|all| median(all).map_or("-".to_owned(), format_number));
             println!("| {name} | {server} | {cpu} | {turns} | {share:.2} |");
         }
         if let Some(cpu) = median(baseline) {

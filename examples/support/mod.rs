@@ -157,7 +157,9 @@ pub struct Refused {
 impl TestClient {
     pub fn new() -> TestClient {
         let transport = Transport::new(Limits::default());
-        TestClient { client: Client::new(&"peer".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
+        TestClient {
+            client: Client::new(&"peer".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), None),
+        }
     }
 
     /// The answer, whatever its code.

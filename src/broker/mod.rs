@@ -77,9 +77,9 @@ pub use ha::upstream::Upstream;
 pub use metrics::snapshot::Snapshot;
 pub use runtime::actor::LocalLinks;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
-pub use runtime::readers::{read_delayed_entries, offsets_by_time};
+pub use runtime::readers::{offsets_by_time, read_delayed_entries};
 pub use runtime::replication_tasks::link_options;
-pub use runtime::startup::{PeerChannels, NameServers, StartError, needs_resync, open, owner, start};
+pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, owner, start};
 
 // Former paths of public modules, kept for existing users of the library. This crate uses the current paths only.
 #[doc(hidden)]

@@ -10,7 +10,7 @@
 //! Invariants: a NameServer or member that does not answer holds up no other; nothing here decides for a broker, it only says what others said.
 //! Must not know: the container's configuration file, ports and restarts; what a broker does with what it hears.
 
+pub(crate) mod dledger_transport;
 pub(crate) mod escape;
-pub(crate) mod masters;
-pub(crate) mod members;
+pub(crate) mod local_masters;
 pub mod registration;

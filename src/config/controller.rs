@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use super::checked::{Controller, Peer, member};
 use super::error::Error;
+use super::file_kind::is_toml;
+use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
-use super::outside::HostEnv;
 use super::raw::{Document, RawEntry, RawTable};
-use super::recognize::is_toml;
 use super::resolve::{Diagnostics, resolve};
 use super::values::{Value, Values};
 
@@ -28,8 +28,10 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     if enable_entry.and_then(|entry| Kind::Bool.read(&entry.value)) != Some(Value::Bool(true)) {
         return document;
     }
-    let is_controller_only = |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
-    let is_controller_entry = |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
+    let is_controller_only =
+        |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
+    let is_controller_entry =
+        |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
     let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_controller_entry).cloned().collect();
     namesrv.entries.retain(|entry| !is_controller_only(entry));
     let table = document.controller.get_or_insert(RawTable { location: namesrv.location.clone(), entries: Vec::new() });
@@ -66,7 +68,10 @@ fn find_contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, 
         ));
     }
     if values.optional_path(CONFIG_STORE_PATH_KEY).is_some_and(|file| is_toml(&file, "")) {
-        return Some((CONFIG_STORE_PATH_KEY, format!("{CONFIG_STORE_PATH_KEY} is written as properties: name a .conf, or leave it out")));
+        return Some((
+            CONFIG_STORE_PATH_KEY,
+            format!("{CONFIG_STORE_PATH_KEY} is written as properties: name a .conf, or leave it out"),
+        ));
     }
     for (index, peer) in peers.iter().enumerate() {
         if peers[..index].iter().any(|other| other.member == peer.member || other.address == peer.address) {

@@ -352,7 +352,13 @@ impl Warnings {
         self.push_with_suggestion(place, key, message, None);
     }
 
-    pub(crate) fn push_with_suggestion(&mut self, place: &SourceLocation, key: &str, message: &'static str, nearest: Option<&'static str>) {
+    pub(crate) fn push_with_suggestion(
+        &mut self,
+        place: &SourceLocation,
+        key: &str,
+        message: &'static str,
+        nearest: Option<&'static str>,
+    ) {
         match self.0.iter_mut().find(|warning| warning.key == key) {
             Some(existing) if existing.place == *place => {}
             Some(existing) => existing.more += 1,

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use super::checked::{Broker, Config, Container, ContainerPorts, Http, Namesrv};
 use super::controller;
+use super::declarations::{BrokerDeclaration, BrokerDeclarations};
+use super::encoding::properties;
 use super::error::{Error, Errors, SourceLocation, Warnings};
+use super::file_kind::{detect_section, is_toml};
+use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
-use super::naming::{BrokerDeclaration, BrokerDeclarations};
-use super::outside::HostEnv;
 use super::properties::read_properties;
 use super::proxy;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
-use super::recognize::{is_toml, detect_section};
 use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{check_broker, check_neighbours, check_process_ports, warn_broker, warn_unreachable};
-use super::text::properties;
 use super::values::{Entry, Value, Values};
 
 /// Key of a `[[broker]]` table that names a `.conf`, relative to the file it stands in.
@@ -105,10 +105,19 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
             if broker_entries.iter().all(|entry| entry.key != "listenPort") {
                 // Java's default of a broker that is in no container.
                 let value = RawValue::Int(STANDALONE_BROKER_PORT);
-                broker_entries.push(RawEntry { key: "listenPort".to_owned(), value, location: location.clone(), properties: None });
+                broker_entries.push(RawEntry {
+                    key: "listenPort".to_owned(),
+                    value,
+                    location: location.clone(),
+                    properties: None,
+                });
             }
             let container = Some(RawTable { location: location.clone(), entries: process });
-            Document { container, standalone_broker: Some(RawTable { location, entries: broker_entries }), ..Document::default() }
+            Document {
+                container,
+                standalone_broker: Some(RawTable { location, entries: broker_entries }),
+                ..Document::default()
+            }
         }
         Section::Proxy => Document { proxy: Some(table), ..Document::default() },
         Section::Container | Section::Http => Document { container: Some(table), ..Document::default() },
@@ -116,7 +125,12 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
 }
 
 /// None when something that others depend on is wrong; then `findings` says what.
-fn build(start: &SourceLocation, document: &Document, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Config> {
+fn build(
+    start: &SourceLocation,
+    document: &Document,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Option<Config> {
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
     let process = build_process(start, document, host_env, diagnostics);
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
@@ -140,7 +154,9 @@ fn build(start: &SourceLocation, document: &Document, host_env: &HostEnv, diagno
     let controller =
         document.controller.as_ref().and_then(|table| controller::build(table, &container, host_env, diagnostics));
     let mut container = Container::from_values(container);
-    if document.standalone_broker.is_some() || document.namesrv.iter().chain(&document.controller).any(is_properties_file) {
+    if document.standalone_broker.is_some()
+        || document.namesrv.iter().chain(&document.controller).any(is_properties_file)
+    {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     warn_other_name_servers(&container, &brokers, &mut diagnostics.warnings);
@@ -181,12 +197,18 @@ fn is_properties_file(table: &RawTable) -> bool {
 /// Values of `[container]`, perhaps without `namesrvAddr`, and the NameServer inside.
 type ProcessConfig = (Values, Option<Namesrv>);
 
-fn build_process(start: &SourceLocation, document: &Document, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<ProcessConfig> {
+fn build_process(
+    start: &SourceLocation,
+    document: &Document,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Option<ProcessConfig> {
     let (location, entries) = match &document.container {
         Some(table) => (&table.location, table.entries.as_slice()),
         None => (start, [].as_slice()),
     };
-    let mut values = resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
+    let mut values =
+        resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
     let namesrv = match &document.namesrv {
         Some(table) => Some(Namesrv::from_values(resolve(
             Section::Namesrv,
@@ -283,11 +305,21 @@ struct BrokerSource {
 
 impl BrokerSource {
     fn from_conf(table: RawTable, declared_at: SourceLocation, path: PathBuf) -> BrokerSource {
-        BrokerSource { location: table.location, declared_at, entries: table.entries, origin: Some(path), has_inline_keys: false }
+        BrokerSource {
+            location: table.location,
+            declared_at,
+            entries: table.entries,
+            origin: Some(path),
+            has_inline_keys: false,
+        }
     }
 
     fn declaration(&self) -> BrokerDeclaration {
-        BrokerDeclaration { location: self.declared_at.clone(), conf: self.origin.clone(), has_inline_keys: self.has_inline_keys }
+        BrokerDeclaration {
+            location: self.declared_at.clone(),
+            conf: self.origin.clone(),
+            has_inline_keys: self.has_inline_keys,
+        }
     }
 }
 
@@ -298,7 +330,8 @@ fn broker_sources(
     diagnostics: &mut Diagnostics,
 ) -> Vec<BrokerSource> {
     let tables = document.brokers.iter();
-    let mut sources: Vec<BrokerSource> = tables.filter_map(|table| broker_table(table, host_env, diagnostics)).collect();
+    let mut sources: Vec<BrokerSource> =
+        tables.filter_map(|table| broker_table(table, host_env, diagnostics)).collect();
     if let Some(table) = &document.standalone_broker {
         sources.push(BrokerSource::from_conf(table.clone(), table.location.clone(), table.location.file.to_path_buf()));
     }
@@ -315,9 +348,16 @@ fn broker_sources(
 
 /// A `[[broker]]` table with its `include` read; none when that is not possible.
 fn broker_table(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<BrokerSource> {
-    let (include, inline_entries): (Vec<&RawEntry>, Vec<&RawEntry>) = table.entries.iter().partition(|entry| entry.key == INCLUDE);
+    let (include, inline_entries): (Vec<&RawEntry>, Vec<&RawEntry>) =
+        table.entries.iter().partition(|entry| entry.key == INCLUDE);
     let (location, declared_at) = (table.location.clone(), table.location.clone());
-    let mut source = BrokerSource { location, declared_at, entries: Vec::new(), origin: None, has_inline_keys: !inline_entries.is_empty() };
+    let mut source = BrokerSource {
+        location,
+        declared_at,
+        entries: Vec::new(),
+        origin: None,
+        has_inline_keys: !inline_entries.is_empty(),
+    };
     if let Some(entry) = include.first() {
         let RawValue::Text(path) = &entry.value else {
             diagnostics.errors.push(Error::BadValue {
@@ -364,7 +404,12 @@ pub(super) fn read_conf(
     }
 }
 
-fn build_broker(source: &BrokerSource, defaults: &[RawEntry], host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Broker> {
+fn build_broker(
+    source: &BrokerSource,
+    defaults: &[RawEntry],
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Option<Broker> {
     let misplaced = defaults.iter().chain(&source.entries).filter(|entry| entry.key == INCLUDE);
     diagnostics.errors.0.extend(misplaced.map(|entry| Error::WrongForm {
         place: entry.location.clone(),
@@ -384,14 +429,24 @@ fn build_broker(source: &BrokerSource, defaults: &[RawEntry], host_env: &HostEnv
 }
 
 /// `[defaults]` without a broker is checked as if there were one, so that mistakes show before the first ADD_BROKER.
-fn check_unused_defaults(start: &SourceLocation, defaults: &[RawEntry], host_env: &HostEnv, diagnostics: &mut Diagnostics) {
+fn check_unused_defaults(
+    start: &SourceLocation,
+    defaults: &[RawEntry],
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) {
     let name = RawEntry {
         key: "brokerName".to_owned(),
         value: RawValue::Text("broker".to_owned()),
         location: start.clone(),
         properties: None,
     };
-    let source =
-        BrokerSource { location: start.clone(), declared_at: start.clone(), entries: vec![name], origin: None, has_inline_keys: true };
+    let source = BrokerSource {
+        location: start.clone(),
+        declared_at: start.clone(),
+        entries: vec![name],
+        origin: None,
+        has_inline_keys: true,
+    };
     drop(build_broker(&source, defaults, host_env, diagnostics));
 }

@@ -17,21 +17,21 @@
 
 mod checked;
 mod controller;
-mod document;
+mod declarations;
+mod encoding;
 mod error;
+mod file_kind;
+mod host_env;
 pub mod keys;
-mod kinds;
 mod load;
-mod naming;
-mod outside;
+mod parse_value;
 mod properties;
 mod proxy;
 mod raw;
-mod recognize;
+mod reference_docs;
 mod resolve;
 mod rules;
 mod summary;
-mod text;
 pub mod units;
 mod update;
 mod values;
@@ -43,12 +43,12 @@ pub use checked::{
     Registration, Replication, Requests, Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions,
     Transfer,
 };
-pub use document::{document, ignored_keys};
+pub use encoding::properties as text_of_properties;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
-pub use outside::{HostEnv, ReadFile, Variable};
+pub use host_env::{HostEnv, ReadFile, Variable};
 pub use properties::properties_text;
+pub use reference_docs::{document, ignored_keys};
 pub use summary::summary;
-pub use text::properties as text_of_properties;
 pub use update::{Change, rewrite};
 pub(crate) use values::Value;
 

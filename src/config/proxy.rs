@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde_json::{Map, Value as Json};
 
 use super::checked::{Container, Proxy};
+use super::encoding::properties;
 use super::error::{Error, Errors, SourceLocation};
+use super::host_env::HostEnv;
 use super::keys::Section;
-use super::load::{INCLUDE, resolve_relative_to, document_from_properties, read_conf};
-use super::outside::HostEnv;
+use super::load::{INCLUDE, document_from_properties, read_conf, resolve_relative_to};
 use super::raw::{Document, PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
 use super::resolve::{Diagnostics, resolve};
-use super::text::properties;
 use super::values::{Value, Values};
 
 /// Of Java's servers only the Proxy is configured in JSON.
@@ -43,7 +43,12 @@ pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut E
 }
 
 /// None when something is wrong; then `findings` says what.
-pub fn build(table: &RawTable, container: &Container, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Proxy> {
+pub fn build(
+    table: &RawTable,
+    container: &Container,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) -> Option<Proxy> {
     let included = match text_value(table, INCLUDE) {
         Some(path) => read_include(&table.location, path, host_env, &mut diagnostics.errors)?.entries,
         None => Vec::new(),
@@ -104,7 +109,12 @@ fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTab
             other => other.as_i64().map_or_else(|| RawValue::Other(other.to_string()), RawValue::Int),
         };
         let location = location(line_number_at(text.as_bytes(), text.find(&format!("\"{key}\"")).unwrap_or(0)));
-        Some(RawEntry { key: canonical_key(key), value, location, properties: Some(PropertiesEntryInfo { lost_backslash: false }) })
+        Some(RawEntry {
+            key: canonical_key(key),
+            value,
+            location,
+            properties: Some(PropertiesEntryInfo { lost_backslash: false }),
+        })
     });
     Some(RawTable { location: location(1), entries: entries.collect() })
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+use super::encoding::decode;
 use super::error::{Error, Errors, SourceLocation};
 use super::keys::nearest;
-use super::text::decode;
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]

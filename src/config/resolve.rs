@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::checked::member;
 use super::error::{Error, Errors, SourceLocation, Warnings};
+use super::host_env::HostEnv;
 use super::keys::{Default, Key, Section};
-use super::outside::HostEnv;
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
 

@@ -98,7 +98,9 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
         "" => {
             report("dLegerSelfId", "enableDLegerCommitLog without dLegerSelfId: which of dLegerPeers is this?".into())
         }
-        self_id if !is_peer(self_id) => report("dLegerSelfId", format!("dLegerSelfId = {self_id} is not among dLegerPeers")),
+        self_id if !is_peer(self_id) => {
+            report("dLegerSelfId", format!("dLegerSelfId = {self_id} is not among dLegerPeers"))
+        }
         _ => {}
     }
     let learners = values.list("raft.learners");
@@ -268,7 +270,8 @@ fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
     };
     let (new_group, other_group) = (group(new), group(other));
     if name(other) == name(new) && new_group != other_group {
-        let message = format!("brokerName = {} is {} here and {} too", new.identity.name, describe(new), describe(other));
+        let message =
+            format!("brokerName = {} is {} here and {} too", new.identity.name, describe(new), describe(other));
         errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
     }
     if name(other) == name(new) && other.controller_mode.is_some() != new.controller_mode.is_some() {
@@ -330,7 +333,12 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
     }
     if let Some(controller) = &config.controller {
         let location = controller.values.location("controllerDLegerPeers");
-        ports.push(claim(controller.bind, controller.port(), "the Controller's port in controllerDLegerPeers", location));
+        ports.push(claim(
+            controller.bind,
+            controller.port(),
+            "the Controller's port in controllerDLegerPeers",
+            location,
+        ));
     }
     if let Some(http) = &config.http {
         let location = http.values.location("listen");
@@ -359,7 +367,11 @@ fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
             ip,
             port,
             owner: format!("{label} of {}", broker.display_name()),
-            location: if broker.values.is_set(key) { broker.values.location(key) } else { broker.values.location("listenPort") },
+            location: if broker.values.is_set(key) {
+                broker.values.location(key)
+            } else {
+                broker.values.location("listenPort")
+            },
         },
     )
 }

@@ -17,7 +17,11 @@ pub fn summary(config: &Config) -> String {
         write_line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
     }
     if let Some(controller) = &config.controller {
-        write_line(&mut out, "controller", &format!("{}:{}, {}", controller.bind, controller.port(), controller.display_name()));
+        write_line(
+            &mut out,
+            "controller",
+            &format!("{}:{}, {}", controller.bind, controller.port(), controller.display_name()),
+        );
     }
     if let Some(http) = &config.http {
         write_line(&mut out, "http", &http.listen.to_string());

@@ -138,7 +138,8 @@ impl AdminState {
         let broker = self.read_broker_config(PathBuf::from(path)).await?;
         let (title, store) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
-        let restart_note = self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store);
+        let restart_note =
+            self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store);
         tracing::warn!(broker = title, config_path = path, "broker added: {restart_note}");
         Ok(success_with_remark(format!("{title} added: {restart_note}")))
     }
@@ -172,7 +173,8 @@ impl AdminState {
             id: header.broker_id,
         };
         let removed = self.supervisor.remove_matching(&identity).await?;
-        let restart_note = self.config_at_next_start().await.describe_remove_persistence(&removed.identity, &removed.store);
+        let restart_note =
+            self.config_at_next_start().await.describe_remove_persistence(&removed.identity, &removed.store);
         tracing::warn!(broker = removed.display_name(), id_asked_for = %identity.id, "broker removed: {restart_note}");
         Ok(success_with_remark(format!("{} removed: {restart_note}", removed.display_name())))
     }

@@ -55,7 +55,8 @@ impl Controller {
 
     /// Whether it is of use to brokers, and its line of /readyz.
     pub(super) fn readiness(&self) -> (bool, String) {
-        let (config, Status { raft, is_catching_up: catches_up, disk_error: disk_trouble, .. }) = (&self.config, self.handle.status());
+        let (config, Status { raft, is_catching_up: catches_up, disk_error: disk_trouble, .. }) =
+            (&self.config, self.handle.status());
         let state = match (raft.leader, disk_trouble) {
             _ if !self.handle.is_running() => Err("does not run, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
@@ -175,7 +176,8 @@ impl ControllerSamples<'_> {
         self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.committed.iter().sum());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
         let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
-        let buckets = Buckets { bounds: &bounds, counts: &appends.committed, sum: to_sample(appends.total_millis * 1_000) };
+        let buckets =
+            Buckets { bounds: &bounds, counts: &appends.committed, sum: to_sample(appends.total_millis * 1_000) };
         self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }
 }

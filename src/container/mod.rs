@@ -64,8 +64,8 @@ use crate::protocol::requests::Port;
 use crate::proxy::{NameServerAddresses, Proxy};
 use crate::remoting::{Client, Limits, Service, Transport};
 
-use crate::cluster::masters::LocalMasters;
-use crate::cluster::members::DledgerTransport;
+use crate::cluster::dledger_transport::DledgerTransport;
+use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 use admin::AdminService;
 use controller::Controller;
@@ -75,7 +75,7 @@ use shared::Shared;
 #[doc(hidden)]
 pub use crate::cluster::registration;
 pub use api::{Addresses, Configuration, NotReady};
-pub use error::{Error, StoreDirError, StartError};
+pub use error::{Error, StartError, StoreDirError};
 pub use process::host::{environment, outside};
 pub use process::{Exit, Outcome, run, run_to_end};
 pub use supervisor::Supervisor;
@@ -207,13 +207,15 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
     let supervisor = Supervisor::new(shared, Arc::clone(&config));
 
     let http = match &config.http {
-        Some(options) => {
-            Some(BoundListener::bind(options.listen).map_err(|source| StartError::Http { address: options.listen, source })?)
-        }
+        Some(options) => Some(
+            BoundListener::bind(options.listen)
+                .map_err(|source| StartError::Http { address: options.listen, source })?,
+        ),
         None => None,
     };
 
-    let requests = AdminService::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(outside), env);
+    let requests =
+        AdminService::new(supervisor.clone(), registrar.clone(), Arc::clone(&config), Arc::new(outside), env);
     let own_ports = config.container.ports;
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
@@ -230,13 +232,29 @@ async fn start(config: Config, outside: HostEnv, env: &Env) -> Result<Container,
 
     supervisor.start_all();
     // Only now: a page without brokers would say that all are ready.
-    let scrape =
-        Scraper::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), dledger_transport.clone()), env, &config, metrics);
+    let scrape = Scraper::new(
+        supervisor.clone(),
+        registrar.clone(),
+        (dispatch.clone(), dledger_transport.clone()),
+        env,
+        &config,
+        metrics,
+    );
     let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::metrics));
     let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
     let routes = http::routes::ContainerRoutes::new(supervisor.clone(), registrar.clone(), env, scrape);
     let http = http.map(|bound| bound.serve(Arc::new(routes), &env.tasks));
-    Ok(Container { supervisor, registrar, dledger_transport, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
+    Ok(Container {
+        supervisor,
+        registrar,
+        dledger_transport,
+        namesrv,
+        controller,
+        http,
+        proxy,
+        ports,
+        tasks: env.tasks.clone(),
+    })
 }
 
 fn namesrv_addresses(registrar: Registrar) -> NameServerAddresses {

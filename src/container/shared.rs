@@ -7,9 +7,9 @@ use crate::dispatch::Dispatch;
 use crate::env::{Env, Tasks};
 use crate::remoting::Client;
 
+use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::escape::EscapeContext;
-use crate::cluster::masters::LocalMasters;
-use crate::cluster::members::DledgerTransport;
+use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 
 /// Handed to every life; nothing in it belongs to one broker.
@@ -38,12 +38,18 @@ impl Shared {
     /// Whether what the NameServers say of other brokers is more than chance.
     pub(crate) fn is_namesrv_warm(&self) -> bool {
         let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
-        self.embedded_namesrv_since.is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
+        self.embedded_namesrv_since
+            .is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
     }
 
     /// How messages of one broker find another master.
     pub(crate) fn escape_context(&self) -> EscapeContext {
         let Shared { env, client, masters, registrar, .. } = self;
-        EscapeContext { env: env.clone(), client: client.clone(), masters: masters.clone(), registrar: registrar.clone() }
+        EscapeContext {
+            env: env.clone(),
+            client: client.clone(),
+            masters: masters.clone(),
+            registrar: registrar.clone(),
+        }
     }
 }

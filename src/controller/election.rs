@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 
 use super::error::Error;
 use super::groups::{Group, LEASE_MILLIS_MAX, Master};
-use super::liveness::{ConnectionState, Heartbeat, MasterState, GroupLiveness};
+use super::liveness::{ConnectionState, GroupLiveness, Heartbeat, MasterState};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
@@ -50,15 +50,19 @@ impl Election<'_> {
     /// Replaces a master that is gone, or finds one for a group without. Returns when time alone may change that.
     pub(super) fn supervise(&mut self) -> Option<Moment> {
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
-        let is_unfit = |id| self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.reports(|report| report.unfit));
+        let is_unfit =
+            |id| self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.reports(|report| report.unfit));
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
         // One of ours that Java's Controller has elected gets no lease before it is elected again.
-        let lacks_lease =
-            master.life.is_none() && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
-        self.liveness.master_state.is_handing_over = self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease;
+        let lacks_lease = master.life.is_none()
+            && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
+        self.liveness.master_state.is_handing_over =
+            self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease;
         let (due, why) = match self.departure_reason(master) {
             Some(why) => (self.await_fresh_heartbeats(master), why),
-            None if self.liveness.master_state.is_handing_over => (self.lease_end(master), "the master was to hand over"),
+            None if self.liveness.master_state.is_handing_over => {
+                (self.lease_end(master), "the master was to hand over")
+            }
             None => (self.lease_end(master).max(self.heartbeat_deadline(master)), "the master was silent"),
         };
         if self.context.now < due {
@@ -78,15 +82,22 @@ impl Election<'_> {
 
     /// Until when to wait for new heartbeats: under load the longest log would seem to be that of whoever spoke last.
     fn await_fresh_heartbeats(&mut self, master: Master) -> Moment {
-        let was_killed = self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.connection_state == ConnectionState::ProcessEnded);
+        let was_killed = self
+            .liveness
+            .heartbeats
+            .get(&master.id)
+            .is_some_and(|heartbeat| heartbeat.connection_state == ConnectionState::ProcessEnded);
         let since = self.liveness.master_state.heartbeats_requested_at.unwrap_or(self.context.now);
         let in_sync_candidates = || self.candidates().filter(|(id, _)| self.group.in_sync.contains(id));
-        if !was_killed || in_sync_candidates().count() < 2 || in_sync_candidates().all(|(_, heartbeat)| heartbeat.report.is_none() || heartbeat.received_at >= since)
+        if !was_killed
+            || in_sync_candidates().count() < 2
+            || in_sync_candidates().all(|(_, heartbeat)| heartbeat.report.is_none() || heartbeat.received_at >= since)
         {
             return self.context.now;
         }
         // Ours are told of a hand-over, and answer with a heartbeat.
-        (self.liveness.master_state.heartbeats_requested_at, self.liveness.master_state.is_handing_over) = (Some(since), true);
+        (self.liveness.master_state.heartbeats_requested_at, self.liveness.master_state.is_handing_over) =
+            (Some(since), true);
         since.plus(FRESH_HEARTBEAT_WAIT_MILLIS)
     }
 
@@ -125,14 +136,17 @@ impl Election<'_> {
 
     /// An operator wants that one; false while the master has not made way.
     pub(super) fn designate(&mut self, id: i64) -> Result<bool, Error> {
-        let is_allowed = self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
+        let is_allowed =
+            self.group.in_sync.contains(&id) || self.group.in_sync.is_empty() || self.context.elects_unclean;
         let is_eligible = is_allowed && self.candidates().any(|(other, _)| other == id);
         self.liveness.master_state.is_handover_requested = is_eligible;
         if !is_eligible {
             return Err(Error::NotElected);
         }
         let may_write = |master: Master| {
-            master.life.is_some() && self.departure_reason(master).is_none() && self.context.now < self.lease_end(master)
+            master.life.is_some()
+                && self.departure_reason(master).is_none()
+                && self.context.now < self.lease_end(master)
         };
         if self.group.master.is_some_and(may_write) {
             return Ok(false);
@@ -144,7 +158,8 @@ impl Election<'_> {
     /// The answer to the heartbeat of a replica of ours.
     pub(super) fn lease_response(&mut self, id: i64, incarnation: i64) -> Command {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
-        let holder = self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
+        let holder =
+            self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
         // A registration of its former life may have come late, and its slaves would look for it there.
         if let (Some(_), Some(heartbeat)) = (holder, self.liveness.heartbeats.get(&id))
             && heartbeat.incarnation() == Some(incarnation)
@@ -177,8 +192,10 @@ impl Election<'_> {
         if heartbeat.reports(|report| report.spent_epoch >= self.group.master_epoch) {
             return Some("the master gave up its epoch");
         }
-        let is_elected_process = heartbeat.incarnation() == master.life && self.group.master_address() == Some(&heartbeat.address);
-        (is_elected_process && heartbeat.connection_state == ConnectionState::ProcessEnded).then_some("the master's process ended")
+        let is_elected_process =
+            heartbeat.incarnation() == master.life && self.group.master_address() == Some(&heartbeat.address);
+        (is_elected_process && heartbeat.connection_state == ConnectionState::ProcessEnded)
+            .then_some("the master's process ended")
     }
 
     fn lease_end(&self, master: Master) -> Moment {
@@ -194,7 +211,10 @@ impl Election<'_> {
     /// One whose connection is closed may have died with the master.
     fn candidates(&self) -> impl Iterator<Item = (i64, &Heartbeat)> {
         let alive = self.group.ids().filter_map(|id| Some((id, self.liveness.live_heartbeat(id, self.context.now)?)));
-        alive.filter(|(_, heartbeat)| matches!(heartbeat.connection_state, ConnectionState::Open(_)) && !heartbeat.reports(|report| report.learner))
+        alive.filter(|(_, heartbeat)| {
+            matches!(heartbeat.connection_state, ConnectionState::Open(_))
+                && !heartbeat.reports(|report| report.learner)
+        })
     }
 
     fn has_native_candidate(&self) -> bool {
@@ -206,16 +226,24 @@ impl Election<'_> {
         let complete = self
             .candidates()
             .filter(|(id, heartbeat)| self.group.in_sync.contains(id) && !heartbeat.reports(|report| report.in_doubt));
-        complete.max_by_key(|candidate| (!candidate.1.reports(|report| report.unfit), rank(candidate))).map(|(id, _)| id)
+        complete
+            .max_by_key(|candidate| (!candidate.1.reports(|report| report.unfit), rank(candidate)))
+            .map(|(id, _)| id)
     }
 
     /// Any may have lost bytes: the longest log, once all of the set are here and know that no log grows any more.
     fn longest_log_in_sync(&self) -> Option<i64> {
-        let has_stopped_writing = |heartbeat: &Heartbeat| !heartbeat.reports(|report| report.known_epoch != self.group.master_epoch);
-        let all_stopped_writing = self.group.in_sync.iter().all(|id| self.liveness.live_heartbeat(*id, self.context.now).is_some_and(has_stopped_writing));
+        let has_stopped_writing =
+            |heartbeat: &Heartbeat| !heartbeat.reports(|report| report.known_epoch != self.group.master_epoch);
+        let all_stopped_writing = self
+            .group
+            .in_sync
+            .iter()
+            .all(|id| self.liveness.live_heartbeat(*id, self.context.now).is_some_and(has_stopped_writing));
         let longest = self.group.in_sync.iter().filter_map(|id| Some(self.liveness.heartbeats.get(id)?.log_end)).max();
-        let best =
-            self.candidates().filter(|(id, heartbeat)| self.group.in_sync.contains(id) && Some(heartbeat.log_end) == longest);
+        let best = self
+            .candidates()
+            .filter(|(id, heartbeat)| self.group.in_sync.contains(id) && Some(heartbeat.log_end) == longest);
         best.max_by_key(rank).filter(|_| all_stopped_writing).map(|(id, _)| id)
     }
 
@@ -226,7 +254,8 @@ impl Election<'_> {
     fn elect(&mut self, id: i64, why: &str) {
         let heartbeat = self.liveness.heartbeats.get(&id);
         let incarnation = heartbeat.and_then(Heartbeat::incarnation);
-        let lease_millis = heartbeat.map_or(LEASE_MILLIS_MAX, |heartbeat| heartbeat.timeout_millis.min(LEASE_MILLIS_MAX));
+        let lease_millis =
+            heartbeat.map_or(LEASE_MILLIS_MAX, |heartbeat| heartbeat.timeout_millis.min(LEASE_MILLIS_MAX));
         let was_in_sync = self.group.in_sync.contains(&id);
         if !was_in_sync && !self.group.in_sync.is_empty() {
             tracing::warn!(broker = self.group.name, id, "the new master was not in sync: messages may be lost");
@@ -234,7 +263,11 @@ impl Election<'_> {
         self.group.master_epoch = self.next_epoch();
         self.group.master = Some(Master { id, life: incarnation, lease_millis });
         // A master of ours shrinks the set by itself, when its own copy is safe.
-        self.group.set_in_sync(if was_in_sync && incarnation.is_some() { self.group.in_sync.clone() } else { vec![id] });
+        self.group.set_in_sync(if was_in_sync && incarnation.is_some() {
+            self.group.in_sync.clone()
+        } else {
+            vec![id]
+        });
         self.reset_master_state();
         if !self.liveness.heartbeats.contains_key(&id) {
             // Its first heartbeat may be on its way.
@@ -248,7 +281,9 @@ impl Election<'_> {
     /// Above all that any replica has used, also before it had this Controller.
     fn next_epoch(&self) -> i32 {
         let heartbeat = self.group.ids().filter_map(|id| self.liveness.heartbeats.get(&id));
-        let used = heartbeat.map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch)).max();
+        let used = heartbeat
+            .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch))
+            .max();
         match used.filter(|used| *used > self.group.master_epoch) {
             Some(used) => used.saturating_add(EPOCHS_SKIPPED),
             None => self.group.master_epoch.saturating_add(1),
@@ -256,7 +291,8 @@ impl Election<'_> {
     }
 
     fn reset_master_state(&mut self) {
-        self.liveness.master_state = MasterState { last_change_index: self.liveness.master_state.last_change_index, ..MasterState::default() };
+        self.liveness.master_state =
+            MasterState { last_change_index: self.liveness.master_state.last_change_index, ..MasterState::default() };
     }
 }
 

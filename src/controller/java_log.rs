@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
 use super::snapshot::Snapshot;
 use crate::env::{Disk, OpenMode};
-use crate::protocol::dledger_entry::{ParsedEntry, EntryId, parse_any};
+use crate::protocol::dledger_entry::{EntryId, ParsedEntry, parse_any};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
@@ -51,8 +51,10 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
         let (file, mut file_offset) = (disk.open(&data_dir.join(&dir_entry.name), OpenMode::Existing)?, 0);
         loop {
             let remaining = usize::try_from(dir_entry.len - file_offset).map_err(io::Error::other)?;
-            let (bytes, position) =
-                (&mut buffer[..remaining.min(ENTRY_BYTES_MAX)], PhysicalOffset(start.saturating_add_unsigned(file_offset)));
+            let (bytes, position) = (
+                &mut buffer[..remaining.min(ENTRY_BYTES_MAX)],
+                PhysicalOffset(start.saturating_add_unsigned(file_offset)),
+            );
             file.read_exact_at(file_offset, bytes)?;
             let entry = match parse_any(bytes, position, remaining, Some(last)) {
                 ParsedEntry::Entry(entry) => entry,

@@ -88,8 +88,10 @@ impl GroupLiveness {
     /// The last heartbeat of a replica that is alive.
     pub(super) fn live_heartbeat(&self, id: i64, now: Moment) -> Option<&Heartbeat> {
         let heartbeat = self.heartbeats.get(&id)?;
-        (now < heartbeat.expires_at() && heartbeat.connection_state != ConnectionState::ProcessEnded && !heartbeat.reports(|report| report.stopping))
-            .then_some(heartbeat)
+        (now < heartbeat.expires_at()
+            && heartbeat.connection_state != ConnectionState::ProcessEnded
+            && !heartbeat.reports(|report| report.stopping))
+        .then_some(heartbeat)
     }
 }
 
@@ -133,8 +135,9 @@ impl Liveness {
         }
         // Within one life these only grow.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
-        let is_newer =
-            |before: &Heartbeat| before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)));
+        let is_newer = |before: &Heartbeat| {
+            before.reports(|old| heartbeat.reports(|new| old.life == new.life && progress(old) > progress(new)))
+        };
         if !heartbeats.get(&id).is_some_and(is_newer) {
             heartbeats.insert(id, heartbeat);
         }
@@ -157,7 +160,11 @@ impl Liveness {
     pub(super) fn begin_term(&mut self) {
         for liveness in self.groups.values_mut() {
             liveness.master_state = MasterState::default();
-            for heartbeat in liveness.heartbeats.values_mut().filter(|heartbeat| !matches!(heartbeat.connection_state, ConnectionState::Open(_))) {
+            for heartbeat in liveness
+                .heartbeats
+                .values_mut()
+                .filter(|heartbeat| !matches!(heartbeat.connection_state, ConnectionState::Open(_)))
+            {
                 heartbeat.connection_state = ConnectionState::Closed;
             }
         }
@@ -167,9 +174,9 @@ impl Liveness {
     pub(super) fn prune_unregistered(&mut self, now: Moment, groups: &Groups) {
         self.groups.retain(|name, liveness| {
             let group = groups.get(name);
-            liveness
-                .heartbeats
-                .retain(|id, heartbeat| now < heartbeat.expires_at() || group.is_some_and(|group| group.replica(*id).is_some()));
+            liveness.heartbeats.retain(|id, heartbeat| {
+                now < heartbeat.expires_at() || group.is_some_and(|group| group.replica(*id).is_some())
+            });
             group.is_some() || !liveness.heartbeats.is_empty()
         });
     }

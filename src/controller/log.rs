@@ -19,7 +19,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
 use crate::quorum::epoch_log::EpochLog;
 use crate::quorum::{Effect, LogExtent, Member, ReplicatedLog};
-use crate::raft::{SuspectedLogLoss, Event, HardState, Options, Raft};
+use crate::raft::{Event, HardState, Options, Raft, SuspectedLogLoss};
 use crate::replication::epochs::{EpochSeed, Epochs};
 
 /// An entry that a follower has not confirmed is sent again after this long, and a write that failed is tried again.
@@ -246,7 +246,9 @@ impl Log {
     /// One entry is on its way at a time; those that were made meanwhile are passed over.
     fn replicate(&mut self, member: MemberId) {
         let Some(follower) = self.followers.get_mut(&member) else { return };
-        let is_awaiting_ack = follower.in_flight.is_some_and(|(in_flight, at)| follower.saved < in_flight && self.now.since(at) < RETRY_MILLIS);
+        let is_awaiting_ack = follower
+            .in_flight
+            .is_some_and(|(in_flight, at)| follower.saved < in_flight && self.now.since(at) < RETRY_MILLIS);
         if follower.saved < self.newest.position && !is_awaiting_ack {
             follower.in_flight = Some((self.newest.position, self.now));
             self.send(member, Payload::Snapshot(self.newest.bytes.clone()));
@@ -309,7 +311,8 @@ impl Log {
 
     fn extent(&self) -> LogExtent {
         // An entry of another term may be of another history, whatever its index.
-        let durable = if self.saved.1.epoch == self.newest.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
+        let durable =
+            if self.saved.1.epoch == self.newest.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
         LogExtent { end: self.end(), durable, has_disk_space: true }
     }
 }

@@ -236,7 +236,9 @@ impl<R> Machine<R> {
                 Err(error) => outputs.push(Output::Respond { reply, command: error.to_response() }),
             },
             Input::Closed { connection } => {
-                self.dirty_groups.extend(self.liveness.change_connection_state(ConnectionState::Open(connection), ConnectionState::Closed));
+                self.dirty_groups.extend(
+                    self.liveness.change_connection_state(ConnectionState::Open(connection), ConnectionState::Closed),
+                );
                 for (member, state) in
                     self.peers.iter_mut().filter(|(_, state)| **state == ConnectionState::Open(connection))
                 {
@@ -244,7 +246,10 @@ impl<R> Machine<R> {
                 }
             }
             Input::ProbeRefused { probe } => {
-                self.dirty_groups.extend(self.liveness.change_connection_state(ConnectionState::Probing(probe), ConnectionState::ProcessEnded));
+                self.dirty_groups.extend(
+                    self.liveness
+                        .change_connection_state(ConnectionState::Probing(probe), ConnectionState::ProcessEnded),
+                );
                 for (member, _) in self.peers.extract_if(.., |_, state| *state == ConnectionState::Probing(probe)) {
                     self.log.handle_event(Event::ProcessEnded { member });
                 }
@@ -400,14 +405,24 @@ impl<R> Machine<R> {
     }
 
     /// Makes a decision about one name, and sees to what follows from it.
-    fn decide<T>(&mut self, context: ElectionContext, name: &str, decision: impl FnOnce(&mut LeaderHandler<'_>) -> T) -> T {
+    fn decide<T>(
+        &mut self,
+        context: ElectionContext,
+        name: &str,
+        decision: impl FnOnce(&mut LeaderHandler<'_>) -> T,
+    ) -> T {
         let (before, roles) = (self.log.groups.get(name).cloned(), self.roles(name));
         let has_room = self.log.entry_bytes() < ENTRY_BYTES_MAX;
-        let result =
-            decision(&mut LeaderHandler { groups: &mut self.log.groups, liveness: &mut self.liveness, context, has_capacity: has_room });
+        let result = decision(&mut LeaderHandler {
+            groups: &mut self.log.groups,
+            liveness: &mut self.liveness,
+            context,
+            has_capacity: has_room,
+        });
         if self.log.groups.get(name) != before.as_ref() {
             self.has_changes = true;
-            self.liveness.groups.entry(name.to_owned()).or_default().master_state.last_change_index = self.newest_index();
+            self.liveness.groups.entry(name.to_owned()).or_default().master_state.last_change_index =
+                self.newest_index();
         }
         if self.roles(name) != roles {
             self.notify(name);
@@ -426,9 +441,13 @@ impl<R> Machine<R> {
         let Some((group, liveness)) = self.log.groups.get(name).zip(self.liveness.groups.get(name)) else { return };
         let notifies_java = self.config.notifies && group.master.is_some() && !liveness.master_state.is_handing_over;
         for replica in &group.replicas {
-            if liveness.live_heartbeat(replica.id, self.now).is_some_and(|heartbeat| notifies_java || heartbeat.report.is_some()) {
+            if liveness
+                .live_heartbeat(replica.id, self.now)
+                .is_some_and(|heartbeat| notifies_java || heartbeat.report.is_some())
+            {
                 let command = Command { code: request::NOTIFY_BROKER_ROLE_CHANGED, ..group.master_response() };
-                self.awaiting_commit.push((self.newest_index(), Output::Notify { address: replica.address.clone(), command }));
+                self.awaiting_commit
+                    .push((self.newest_index(), Output::Notify { address: replica.address.clone(), command }));
             }
         }
     }

@@ -14,20 +14,20 @@
 //! master; a master with a lease is replaced only when the lease is over, it has given up its epoch, or its process has ended for certain.
 //! All is pure but `service`, `calls`, `folder` and `java_log`. Must not know: brokers' insides, stores.
 
-mod calls;
 mod election;
 mod error;
-mod folder;
 mod groups;
 mod java_log;
 mod liveness;
 mod log;
 mod machine;
+mod outbound;
 mod peer;
 mod requests;
 mod service;
 mod snapshot;
 mod status;
+mod storage;
 
 pub use error::OpenError;
 pub use machine::{Input, Machine, Output, ProbeId};

@@ -1,6 +1,6 @@
 //! The requests that only the leader answers. Java: `ControllerRequestProcessor`, `ReplicasInfoManager`.
 
-use super::election::{ElectionContext, Election};
+use super::election::{Election, ElectionContext};
 use super::error::Error;
 use super::groups::{Group, Groups, REPLICAS_MAX, Replica, validated_text};
 use super::liveness::Liveness;
@@ -42,7 +42,11 @@ impl LeaderHandler<'_> {
             }
             request::CONTROLLER_ALTER_SYNC_STATE_SET => {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
-                self.alter_sync_state_set(&header, from_java(&command.body.to_bytes())?, AlterFence::decode(ext)?.fences)
+                self.alter_sync_state_set(
+                    &header,
+                    from_java(&command.body.to_bytes())?,
+                    AlterFence::decode(ext)?.fences,
+                )
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_id(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
@@ -62,7 +66,11 @@ impl LeaderHandler<'_> {
 
     pub(super) fn election(&mut self, name: &str) -> Result<Election<'_>, Error> {
         let group = self.groups.get_mut(name).ok_or_else(|| Error::Unregistered(name.to_owned()))?;
-        Ok(Election { group, liveness: self.liveness.groups.entry(name.to_owned()).or_default(), context: self.context })
+        Ok(Election {
+            group,
+            liveness: self.liveness.groups.entry(name.to_owned()).or_default(),
+            context: self.context,
+        })
     }
 
     fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
@@ -90,7 +98,8 @@ impl LeaderHandler<'_> {
             return if holder.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
         // Ours apply again for the ids that they have when the Controllers have lost their files.
-        let may_create_group = id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
+        let may_create_group =
+            id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
             return Err(Error::IdTaken(id));
         }
@@ -99,7 +108,8 @@ impl LeaderHandler<'_> {
         }
         let address = check_code.split(';').next().unwrap_or_default().to_owned();
         let replica = Replica { id, address, check_code: validated_text("registerCheckCode", check_code)? };
-        let (name, cluster) = (validated_text("brokerName", broker_name)?, validated_text("clusterName", cluster_name)?);
+        let (name, cluster) =
+            (validated_text("brokerName", broker_name)?, validated_text("clusterName", cluster_name)?);
         let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, ..Group::default() });
         group.add(replica);
         Ok(response)
@@ -125,7 +135,8 @@ impl LeaderHandler<'_> {
         fences: bool,
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
-        let Election { group, liveness, context } = election.map_err(|_| Error::NotAltered("no such broker is known"))?;
+        let Election { group, liveness, context } =
+            election.map_err(|_| Error::NotAltered("no such broker is known"))?;
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
         ids.sort();
         ids.dedup();
@@ -217,7 +228,8 @@ impl LeaderHandler<'_> {
                 ids.map_err(|_| Error::NotCleaned("name the replicas by their ids, such as 1;2".to_owned()))?
             }
         };
-        let is_alive = |id: &&i64| liveness.live_heartbeat(**id, context.now).is_some() || group.master_id() == Some(**id);
+        let is_alive =
+            |id: &&i64| liveness.live_heartbeat(**id, context.now).is_some() || group.master_id() == Some(**id);
         if let Some(id) = ids.iter().find(is_alive).filter(|_| !request.clean_living) {
             return Err(Error::NotCleaned(format!("replica {id} of {name} is still alive; stop it first")));
         }

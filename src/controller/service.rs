@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::calls::{self, ReachableBrokers};
 use super::error::{Error, OpenError};
-use super::folder::{self, LockedDir};
 use super::machine::{Input, Machine, Output};
+use super::outbound::{self, ReachableBrokers};
 use super::status::Status;
+use super::storage::{self, LockedDir};
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Disk, Env, LockGuard, PoolShare, TaskKind};
@@ -53,7 +53,8 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
     let (share, disk, owned_config) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
     let pool_error = |full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(full) };
-    let LockedDir { lock, content } = share.run(move || folder::open(&*disk, &owned_config)).await.map_err(pool_error)??;
+    let LockedDir { lock, content } =
+        share.run(move || storage::open(&*disk, &owned_config)).await.map_err(pool_error)??;
     let machine =
         Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
@@ -77,7 +78,7 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
     for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
         let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
         task.peers.insert(peer.address.clone(), sender);
-        task.spawn(Box::pin(calls::run_peer_sender(task.client.clone(), peer.address.clone(), receiver)));
+        task.spawn(Box::pin(outbound::run_peer_sender(task.client.clone(), peer.address.clone(), receiver)));
     }
     drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
     Ok(handle)
@@ -191,7 +192,7 @@ impl ControllerTask {
             }
         }
         let (disk, file) = (Arc::clone(&self.handle.env.disk), self.file.clone());
-        let read = self.share.run(move || folder::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
+        let read = self.share.run(move || storage::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
         let content = read.map_err(|error| format!("{}: {error}", self.file.display()))?;
         let (now, seed) = (self.handle.now(), self.handle.env.entropy.next_u64());
         self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
@@ -216,9 +217,11 @@ impl ControllerTask {
                 }
             }
             Output::Notify { address, command } => {
-                self.spawn(Box::pin(calls::notify_broker(self.client.clone(), address, command)))
+                self.spawn(Box::pin(outbound::notify_broker(self.client.clone(), address, command)))
             }
-            Output::Probe { address, .. } if !self.peers.contains_key(&address) && !self.reachable.is_reachable(&address) => {
+            Output::Probe { address, .. }
+                if !self.peers.contains_key(&address) && !self.reachable.is_reachable(&address) =>
+            {
                 tracing::info!(
                     address,
                     "a broker that was never reached from here has hung up: it counts as alive until its timeout"
@@ -227,7 +230,7 @@ impl ControllerTask {
             Output::Probe { address, probe } => {
                 let mailbox = self.handle.mailbox.clone();
                 self.spawn(Box::pin(async move {
-                    if calls::is_connection_refused(&address).await {
+                    if outbound::is_connection_refused(&address).await {
                         let _stopped = mailbox.send(Input::ProbeRefused { probe }).await;
                     }
                 }));
@@ -235,7 +238,8 @@ impl ControllerTask {
             Output::Save { content } => self.save(content),
             Output::Reconfigured { reply, changes } => match self.changes.try_reserve() {
                 Ok(permit) => permit.send((changes, reply)),
-                Err(_) => reply.respond(Error::NotPersisted("earlier changes still wait for the disk".to_owned()).to_response()),
+                Err(_) => reply
+                    .respond(Error::NotPersisted("earlier changes still wait for the disk".to_owned()).to_response()),
             },
         }
     }
@@ -268,17 +272,27 @@ impl ControllerTask {
 }
 
 /// One after the other, so that the last change of a key stays.
-async fn run_config_writer(share: PoolShare, disk: Arc<dyn Disk>, mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>) {
+async fn run_config_writer(
+    share: PoolShare,
+    disk: Arc<dyn Disk>,
+    mut receiver: Receiver<(Vec<config::Change>, ReplySlot)>,
+) {
     // Who repeats a command that was not kept changes nothing any more, and still wants it written.
     let mut unwritten: Vec<config::Change> = Vec::new();
     while let Some((changes, reply)) = receiver.recv().await {
         unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));
         unwritten.extend(changes);
         let (disk, changes) = (Arc::clone(&disk), unwritten.clone());
-        let result = share.run(move || folder::persist_config_changes(&*disk, &changes)).await.map_err(io::Error::other).flatten();
+        let result = share
+            .run(move || storage::persist_config_changes(&*disk, &changes))
+            .await
+            .map_err(io::Error::other)
+            .flatten();
         if result.is_ok() {
             unwritten.clear();
         }
-        reply.respond(result.map_or_else(|error| Error::NotPersisted(error.to_string()).to_response(), |()| Command::default()));
+        reply.respond(
+            result.map_or_else(|error| Error::NotPersisted(error.to_string()).to_response(), |()| Command::default()),
+        );
     }
 }

@@ -14,7 +14,7 @@ use crate::env::Clock;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::requests::{Lane, Port};
-use crate::remoting::{Connection, Gate, RequestOutcome, Request, Service, Ticket};
+use crate::remoting::{Connection, Gate, Request, RequestOutcome, Service, Ticket};
 
 use super::latency::{Latencies, Rpc};
 
@@ -231,7 +231,12 @@ mod tests {
         check_peer(admission, lane, (bytes, 1), expected);
     }
 
-    fn check_peer(admission: &Admission, lane: Lane, (bytes, peer_requests): (usize, usize), expected: Result<(), &str>) {
+    fn check_peer(
+        admission: &Admission,
+        lane: Lane,
+        (bytes, peer_requests): (usize, usize),
+        expected: Result<(), &str>,
+    ) {
         let expected =
             expected.map_err(|reason| format!("[OVERLOAD]system busy, start flow control for a while: {reason}"));
         assert_eq!(admission.try_admit(lane, bytes, peer_requests, FULL_SHARE), expected);
@@ -267,7 +272,11 @@ mod tests {
     fn admitted_pulls_per_peer(peers: usize) -> Vec<usize> {
         let fetch = LaneLimits { requests: 1_000, bytes: 100_000 };
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
-        let pulls = |_| (1..).take_while(|peer_requests| admission.try_admit(Lane::Fetch, 200, *peer_requests, FULL_SHARE).is_ok()).count();
+        let pulls = |_| {
+            (1..)
+                .take_while(|peer_requests| admission.try_admit(Lane::Fetch, 200, *peer_requests, FULL_SHARE).is_ok())
+                .count()
+        };
         (0..peers).map(pulls).collect()
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use crate::protocol::codes::{self, response};
-use crate::protocol::requests::{Requirement, Port};
+use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::RequestOutcome;
 
 /// Upper bounds of the buckets in microseconds: Java's, and more where sends really are. One more bucket takes what is longer.

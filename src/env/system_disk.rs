@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
-use super::disk::{DeviceId, Disk, DiskSpace, DirEntry, File, Inodes, LockGuard, OpenMode, Volume};
+use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 
 /// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";

@@ -54,7 +54,10 @@ impl Certificate {
     /// When the operating system gives no random bytes.
     pub fn self_signed() -> Result<Certificate, CertificateError> {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-        Certificate::new(vec![generated.cert.into()], PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into()))
+        Certificate::new(
+            vec![generated.cert.into()],
+            PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into()),
+        )
     }
 
     /// Reads a chain, the server's own certificate first, and its key (PKCS #8, PKCS #1 or SEC 1).

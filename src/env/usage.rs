@@ -89,10 +89,12 @@ impl ProcessInfo {
     /// There is no `/proc` here.
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
     pub fn now() -> io::Result<ProcessInfo> {
-        let (process_stat, system_stat) = (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
+        let (process_stat, system_stat) =
+            (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
         let missing = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
         let (started, virtual_bytes) =
-            parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second()).ok_or_else(missing)?;
+            parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second())
+                .ok_or_else(missing)?;
         // The one that reads the folder is among them.
         let open_files = (std::fs::read_dir("/proc/self/fd")?.count() as u64).saturating_sub(1);
         let open_files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -157,8 +159,12 @@ mod tests {
 
     #[test]
     fn start_time_is_relative_to_boot_time() {
-        let process_stat = "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 250 1000000 512 18446744073709551615 1";
-        assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\nbtime 1700000000\nprocesses 7\n", 100), Some((1_700_000_002.5, 1_000_000)));
+        let process_stat =
+            "77 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 13 0 250 1000000 512 18446744073709551615 1";
+        assert_eq!(
+            parse_start_and_vsize(process_stat, "cpu 1 2\nbtime 1700000000\nprocesses 7\n", 100),
+            Some((1_700_000_002.5, 1_000_000))
+        );
         assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\n", 100), None);
         assert!(ProcessInfo::now().unwrap().open_files > 2);
     }

@@ -224,7 +224,8 @@ impl Core {
         }
         effects.pushes.extend(registered.notify);
         let order_topics = self.settings.rules.return_order_topics.then(|| self.kv.namespace(ORDER_TOPICS)).flatten();
-        let mut response = order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
+        let mut response =
+            order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
         let (address, ha_address) = registered.master.unzip();
         header::RegisterBrokerResponse { ha_server_address: ha_address.as_deref(), master_address: address.as_deref() }
             .encode(&mut response.ext);

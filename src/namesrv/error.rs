@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::rivals::Reason;
+use super::duplicate_master::Reason;
 use super::table::{KvRefused, Refused};
 use crate::protocol::body::register::RegisterError;
 use crate::protocol::codes::response;

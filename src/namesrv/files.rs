@@ -15,7 +15,8 @@ use crate::env::{Disk, LockGuard};
 use crate::protocol::json;
 
 /// What the second one is told while the first one runs.
-const IN_USE_MESSAGE: &str = "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
+const IN_USE_MESSAGE: &str =
+    "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
 
 /// And afterwards.
 const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give it its own \

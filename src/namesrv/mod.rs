@@ -14,16 +14,16 @@
 //! the store.
 
 mod core;
+mod duplicate_master;
 mod error;
 mod files;
 mod push;
 mod request;
-mod rivals;
 mod service;
 mod settings;
 mod table;
 
 pub use error::{Error, StartError};
-pub use service::{Handle, RouteCounts, Options, start};
+pub use service::{Handle, Options, RouteCounts, start};
 pub use settings::Settings;
 pub use table::{Limits, Rules};

@@ -221,7 +221,8 @@ fn parse_topics(command: &Command) -> Result<Option<TopicsRequest>, Error> {
 /// A request about the key-value configuration, if it is one.
 fn parse_key_value(command: &Command) -> Result<Option<KeyValueRequest>, Error> {
     let ext = &command.ext;
-    let namespace_and_key = || header::KvRequest::decode(ext).map(|header| (header.namespace.to_owned(), header.key.to_owned()));
+    let namespace_and_key =
+        || header::KvRequest::decode(ext).map(|header| (header.namespace.to_owned(), header.key.to_owned()));
     Ok(Some(match command.code {
         code::PUT_KV_CONFIG => {
             let header = header::PutKvRequest::decode(ext)?;

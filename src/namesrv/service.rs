@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::core::{Response, Core, Effects};
+use super::core::{Core, Effects, Response};
+use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
 use super::push::{self, Pusher};
 use super::request::{self, BrokerRequest};
-use super::rivals::{self, ConflictDecision};
 use super::settings::Settings;
 use super::table::{Limits, MinBrokerChanged, Registration, Rules};
 use super::{Error, StartError};
@@ -123,7 +123,8 @@ pub async fn start(options: Options, env: &Env, transport: &Arc<Transport>) -> R
     let share = env.pool.share(1, WRITES_MAX);
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
     let task_files = Arc::clone(&files);
-    let pool_error = |full: PoolFull| StartError::KvConfig { path: files.path(File::KeyValues), reason: full.to_string() };
+    let pool_error =
+        |full: PoolFull| StartError::KvConfig { path: files.path(File::KeyValues), reason: full.to_string() };
     let (kv, unwritable) = share.run(move || task_files.read()).await.map_err(pool_error)??;
     let tasks = env.tasks.child();
     let (mailbox, requests) = mailbox::bounded(WAITING_MAX);
@@ -186,7 +187,9 @@ impl Service for Handle {
         };
         match self.mailbox.try_send(QueuedRequest { request, reply, connection }) {
             Ok(()) => {}
-            Err(TrySendError::Full(queued)) => queued.reply.respond(error_response(&Error::Busy { limit: WAITING_MAX })),
+            Err(TrySendError::Full(queued)) => {
+                queued.reply.respond(error_response(&Error::Busy { limit: WAITING_MAX }))
+            }
             Err(TrySendError::Closed(queued)) => queued.reply.respond(error_response(&Error::Stopped)),
         }
     }
@@ -270,7 +273,8 @@ impl NameServerTask {
     }
 
     fn handle(&mut self, queued: QueuedRequest) {
-        let existing_master = registration(&queued).and_then(|registration| self.core.table().conflicting_master(registration));
+        let existing_master =
+            registration(&queued).and_then(|registration| self.core.table().conflicting_master(registration));
         match existing_master.map(str::to_owned) {
             Some(holder) => self.check_duplicate_master(queued, holder),
             None => self.process(queued),
@@ -286,7 +290,7 @@ impl NameServerTask {
         self.pending_checks += 1;
         let (client, check_sender) = (self.client.clone(), self.check_sender.clone());
         let task = async move {
-            let decision = rivals::resolve(&client, &address, &holder).await;
+            let decision = duplicate_master::resolve(&client, &address, &holder).await;
             // An error means that the NameServer has stopped; the dropped request says so.
             let _stopped = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
         };
@@ -333,7 +337,9 @@ impl NameServerTask {
                 SecondMasterResponse { has_less: Some(has_less) }.encode(&mut response.ext);
                 return queued.reply.respond(response);
             }
-            ConflictDecision::Undecided => return queued.reply.respond(reject_registration(&Error::Undecided { name, holder, address })),
+            ConflictDecision::Undecided => {
+                return queued.reply.respond(reject_registration(&Error::Undecided { name, holder, address }));
+            }
         }
         self.process(queued);
     }

@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 
-use crate::env::{self, Acceptor, AcceptedConnection, Permit, ConnectionLimit, TaskKind, Tasks, WhenFull};
+use crate::env::{self, AcceptedConnection, Acceptor, ConnectionLimit, Permit, TaskKind, Tasks, WhenFull};
 
 /// Connections open at once; further ones wait in the kernel.
 const CONNECTIONS_MAX: u64 = 64;
@@ -335,8 +335,9 @@ mod tests {
 
     #[test]
     fn query_parameters_are_decoded() {
-        let check =
-            |query: &str, expected: Option<&str>| assert_eq!(query_parameter(query, "broker").as_deref(), expected, "{query}");
+        let check = |query: &str, expected: Option<&str>| {
+            assert_eq!(query_parameter(query, "broker").as_deref(), expected, "{query}")
+        };
         check("", None);
         check("brokers=a", None);
         check("broker", Some(""));
@@ -368,7 +369,11 @@ mod tests {
         fn handle<'a>(&'a self, _request: HttpRequest<'a>) -> ResponseFuture<'a> {
             Box::pin(async {
                 tokio::time::sleep(self.0).await;
-                Some(HttpResponse { status: 200, content_type: HttpResponse::TEXT, body: "all of it".to_owned().into() })
+                Some(HttpResponse {
+                    status: 200,
+                    content_type: HttpResponse::TEXT,
+                    body: "all of it".to_owned().into(),
+                })
             })
         }
     }

@@ -21,7 +21,8 @@ use crate::env::{Output, RotatedFile};
 const DEFAULT_FILTER: &str = "info";
 /// The same on a terminal: whoever sits there wants the table of brokers, and to see that they stop.
 /// Targets match by prefix, so the submodule `fd_budget` is excluded explicitly.
-const TERMINAL_FILTER: &str = "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
+const TERMINAL_FILTER: &str =
+    "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
 
 /// How long the end of the process waits for a reader that takes nothing.
 const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);

@@ -139,7 +139,9 @@ impl MasterFrame {
             TRANSFER => (TRANSFER_HEADER_BYTES, 1, BODY_BYTES_MAX),
             _ => return Err(FrameError::Greeting),
         };
-        let length = usize::try_from(declared_length).ok().filter(|length| *length <= max_length && length.is_multiple_of(element_len));
+        let length = usize::try_from(declared_length)
+            .ok()
+            .filter(|length| *length <= max_length && length.is_multiple_of(element_len));
         let length = length.ok_or(FrameError::Length(declared_length))?;
         if buffer.len() < header_len + length {
             return Ok(None);

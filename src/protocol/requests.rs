@@ -382,7 +382,8 @@ mod tests {
 
     #[test]
     fn every_java_request_code_is_served_or_listed() {
-        let not_served = || SERVED_BY_CLIENTS.iter().chain(&UNUSED_IN_JAVA).chain(UNSUPPORTED.iter().copied().flatten());
+        let not_served =
+            || SERVED_BY_CLIENTS.iter().chain(&UNUSED_IN_JAVA).chain(UNSUPPORTED.iter().copied().flatten());
         for code in 0..=300_000 {
             let Some(name) = request_name(code) else { continue };
             let served = usize::from(Port::ALL.iter().any(|port| port.policy(code).is_some()));

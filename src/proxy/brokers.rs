@@ -78,7 +78,12 @@ impl Brokers {
     }
 
     /// Has a message stored.
-    pub(super) fn send(&self, master: &Master, command: Command, timeout: Duration) -> impl Future<Output = CallResult> {
+    pub(super) fn send(
+        &self,
+        master: &Master,
+        command: Command,
+        timeout: Duration,
+    ) -> impl Future<Output = CallResult> {
         self.call(CallKind::Send, master, command, timeout)
     }
 
@@ -104,7 +109,10 @@ impl Brokers {
         service: Arc<dyn Service>,
     ) -> Result<Connection, Error> {
         self.permits_for(master);
-        self.record_outcome(master, self.link_client.connect_for(&master.address, from, &service).await.map_err(Error::from))
+        self.record_outcome(
+            master,
+            self.link_client.connect_for(&master.address, from, &service).await.map_err(Error::from),
+        )
     }
 
     pub(super) fn is_healthy(&self, master: &Master) -> bool {
@@ -130,7 +138,9 @@ impl Brokers {
     async fn call(&self, kind: CallKind, master: &Master, command: Command, timeout: Duration) -> CallResult {
         let permits = self.permits_for(master);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
-        let Some((client, _permit)) = connections.find_map(|(client, permits)| Some((client, permits.try_acquire().ok()?))) else {
+        let Some((client, _permit)) =
+            connections.find_map(|(client, permits)| Some((client, permits.try_acquire().ok()?)))
+        else {
             let reason = format!("flow limit; too many calls wait for {}", master.name);
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };

@@ -61,7 +61,10 @@ impl Account {
 
     /// The same, but for the first [`SMALL_RESPONSES_MAX`].
     pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
-        match self.small_responses.fetch_update(Relaxed, Relaxed, |small| (small < SMALL_RESPONSES_MAX).then_some(small + 1)) {
+        match self
+            .small_responses
+            .fetch_update(Relaxed, Relaxed, |small| (small < SMALL_RESPONSES_MAX).then_some(small + 1))
+        {
             Ok(_) => Ok(Bytes::from_owner(SmallBuffer { content, account: Arc::clone(self) })),
             Err(_) => self.hold(content),
         }
@@ -153,7 +156,8 @@ mod tests {
     fn a_full_account_still_allows_some_small_responses() {
         let account = Budget::new("key", GUARANTEED_BYTES).account();
         let _large = account.hold(vec![0; GUARANTEED_BYTES]).unwrap();
-        let mut small: Vec<_> = std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
+        let mut small: Vec<_> =
+            std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
         assert_eq!(small.len(), SMALL_RESPONSES_MAX);
         small.pop();
         assert!(account.hold_small(vec![0]).is_ok());

@@ -21,11 +21,11 @@ pub mod api;
 mod brokers;
 mod budget;
 mod cache;
-mod catalogue;
 mod certificate;
 mod error;
 pub mod grpc;
 mod message;
+mod metadata;
 mod metrics;
 mod placement;
 mod receipts;
@@ -77,7 +77,7 @@ struct Shared {
     grpc_address: SocketAddr,
     routes: Arc<routes::Routes>,
     brokers: brokers::Brokers,
-    metadata: catalogue::MetadataCache,
+    metadata: metadata::MetadataCache,
     placements: placement::Placements,
     sessions: session::Sessions,
     long_polls: Semaphore,
@@ -117,7 +117,7 @@ impl Proxy {
             grpc_address: listener.local_addr(),
             brokers: brokers::Brokers::new(&client, &routes, &env.clock),
             routes,
-            metadata: catalogue::MetadataCache::default(),
+            metadata: metadata::MetadataCache::default(),
             placements: placement::Placements::default(),
             sessions: session::Sessions::new(options.sessions_max),
             long_polls: Semaphore::new(options.long_polls),

@@ -44,7 +44,8 @@ impl<'a> Receipt<'a> {
         };
         let (handle, rest) = Handle::parse_with_rest(text).map_err(|error| invalid(&error))?;
         let mut fields = rest.ok_or_else(|| invalid(&"the receipt has no offset"))?;
-        let physical_offset = PhysicalOffset(fields.next().and_then(|physical_offset| physical_offset.parse().ok()).unwrap_or(-1));
+        let physical_offset =
+            PhysicalOffset(fields.next().and_then(|physical_offset| physical_offset.parse().ok()).unwrap_or(-1));
         Ok(Receipt { handle, physical_offset, is_renewed: fields.next() == Some(RENEWED_MARKER) })
     }
 
@@ -98,7 +99,9 @@ impl<'a> TransactionId<'a> {
         read().ok_or_else(|| {
             Error::Refused(
                 Code::InvalidTransactionId,
-                format!("{PROXY_EXCEPTION_PREFIX}cannot found transaction data; {text:?} is not the id of a send or a check"),
+                format!(
+                    "{PROXY_EXCEPTION_PREFIX}cannot found transaction data; {text:?} is not the id of a send or a check"
+                ),
             )
         })
     }
@@ -153,7 +156,11 @@ impl<'a> Delivery<'a> {
     }
 
     /// Returns the receipt that counts from now on.
-    pub(super) async fn change_visibility(&self, shared: &Shared, change: VisibilityChange) -> Result<Receipt<'a>, Error> {
+    pub(super) async fn change_visibility(
+        &self,
+        shared: &Shared,
+        change: VisibilityChange,
+    ) -> Result<Receipt<'a>, Error> {
         let handle = &self.receipt.handle;
         let header = ChangeInvisibleRequest {
             consumer_group: self.group,
@@ -167,8 +174,8 @@ impl<'a> Delivery<'a> {
         };
         let mut request = command(request::CHANGE_MESSAGE_INVISIBLETIME, |ext| header.encode(ext));
         ExactHandle { exact_handle: change.is_by_proxy }.encode(&mut request.ext);
-        let changed =
-            ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext).map_err(Error::malformed_response)?;
+        let changed = ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext)
+            .map_err(Error::malformed_response)?;
         Ok(Receipt { handle: handle.changed(&changed), is_renewed: false, ..self.receipt })
     }
 
@@ -191,7 +198,8 @@ impl<'a> Delivery<'a> {
         };
         // A group that reads its own dead letters would receive the copy next, and copy it again.
         if self.topic.strip_prefix(DLQ_PREFIX) != Some(self.group) {
-            let stored = self.request_broker(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await;
+            let stored =
+                self.request_broker(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await;
             stored.inspect_err(|error| {
                 tracing::warn!(
                     topic = self.topic, group = self.group, message_id, %error,
@@ -221,8 +229,9 @@ impl<'a> Delivery<'a> {
             request::CHANGE_MESSAGE_INVISIBLETIME => Some("changeInvisibleDuration failed: status is abnormal"),
             _ => None,
         };
-        let call =
-            async { shared.brokers.request(&shared.routes.master(self.receipt.handle.broker_name).await?, request).await };
+        let call = async {
+            shared.brokers.request(&shared.routes.master(self.receipt.handle.broker_name).await?, request).await
+        };
         call.await.map_err(|error| {
             let is_final = match error {
                 Error::NoMaster(_) => !self.may_be_failing_over(shared),

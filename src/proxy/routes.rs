@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, decode_body, command, ensure_success};
+use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, decode_body, ensure_success};
 use super::cache::Cache;
 use super::{Error, NameServerAddresses};
 use crate::env::Clock;
@@ -97,7 +97,8 @@ impl Routes {
     /// All masters, those of the cluster `first` before the others.
     pub(super) async fn masters(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let cluster = self.cluster(Duration::ZERO).await?;
-        let (preferred, others): (Vec<_>, Vec<_>) = cluster.values().partition(|(cluster, _)| cluster == preferred_cluster);
+        let (preferred, others): (Vec<_>, Vec<_>) =
+            cluster.values().partition(|(cluster, _)| cluster == preferred_cluster);
         Ok(preferred.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
     }
 
@@ -159,12 +160,17 @@ impl Routes {
     }
 
     fn max_age(&self) -> Duration {
-        if self.clock.monotonic().as_secs() < self.fast_refresh_until.load(Relaxed) { MAX_AGE_AFTER_FAILURE } else { CACHE_MAX_AGE }
+        if self.clock.monotonic().as_secs() < self.fast_refresh_until.load(Relaxed) {
+            MAX_AGE_AFTER_FAILURE
+        } else {
+            CACHE_MAX_AGE
+        }
     }
 
     async fn cluster(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
-            let info: ClusterInfo = decode_body(self.request_any(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
+            let info: ClusterInfo =
+                decode_body(self.request_any(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
             let with_master = |(name, broker): (String, BrokerData)| {
                 Master::from_broker_data(&broker).map(|master| (name.into(), (broker.cluster, master)))
             };
@@ -208,7 +214,9 @@ impl Route {
         let count = |allowed, queues: i32| if allowed { u16::try_from(queues.max(0)).unwrap_or(u16::MAX) } else { 0 };
         let brokers = data.queue_datas.iter().filter_map(|queues| {
             Some(BrokerQueues {
-                master: Master::from_broker_data(data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?)?,
+                master: Master::from_broker_data(
+                    data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?,
+                )?,
                 readable: count(perm::is_readable(queues.perm), queues.read_queue_nums),
                 writable: count(perm::is_writable(queues.perm), queues.write_queue_nums),
             })

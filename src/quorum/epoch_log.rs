@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::saving::SaveTracker;
+use super::save_tracker::SaveTracker;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::replication::epochs::{EpochSeed, Epochs};

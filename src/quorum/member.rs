@@ -6,10 +6,10 @@ use crate::config::Dledger;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
-use crate::raft::{self, SuspectedLogLoss, Event, HardState, MemberChange, Raft, Role};
+use crate::raft::{self, Event, HardState, MemberChange, Raft, Role, SuspectedLogLoss};
 
+use super::desired_membership;
 use super::log::LogExtent;
-use super::wishes;
 
 /// So often a leader looks at what its configuration wants.
 const RECONCILE_MILLIS: i64 = 1_000;
@@ -218,7 +218,8 @@ impl Member {
         let mut actions = Vec::new();
         self.raft.tick(self.now, end, &mut actions);
         self.warn_if_all_voters_needed();
-        let is_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog) && !std::mem::replace(&mut self.is_discarding_log, true);
+        let is_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog)
+            && !std::mem::replace(&mut self.is_discarding_log, true);
         self.apply_actions(actions, effects);
         if is_discarding_log {
             let reason =
@@ -322,13 +323,13 @@ impl Member {
             return;
         }
         self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
-        let learner = wishes::next_learner_change(self.raft.membership(), config)
+        let learner = desired_membership::next_learner_change(self.raft.membership(), config)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::Change { change });
         let min_matched = PhysicalOffset(end.end.0 - TRANSFER_LAG_BYTES_MAX);
         let desired = learner.or_else(|| match self.has_disk_space {
-            true => wishes::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
-            false => wishes::transfer_for_disk_space(&self.raft, self.now, min_matched),
+            true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
+            false => desired_membership::transfer_for_disk_space(&self.raft, self.now, min_matched),
         });
         if let Some(event) = desired {
             let has_disk_space = self.has_disk_space;
@@ -345,7 +346,7 @@ impl Member {
         if !self.is_leader() {
             return Ok(None);
         }
-        let change = wishes::next_voter_change(self.raft.membership(), config)?;
+        let change = desired_membership::next_voter_change(self.raft.membership(), config)?;
         if let Some(change) = change {
             self.raft.check_change(change).map_err(|error| error.to_string())?;
         }

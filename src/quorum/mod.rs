@@ -15,13 +15,13 @@
 //! is in the log; an owner hears of `StepsDown` before anything else of the next term.
 //! Must not know: messages, topics, requests, sockets; the bytes of the log are the store's.
 
+mod desired_membership;
 pub mod epoch_log;
 pub mod log;
 pub mod member;
-pub mod saving;
+pub mod save_tracker;
 #[cfg(test)]
 pub(crate) mod testing;
-mod wishes;
 
 pub use log::{LogExtent, ReplicatedLog};
 pub use member::{Effect, Member, RaftStatus};

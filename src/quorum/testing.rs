@@ -20,7 +20,8 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
     let raft = Raft::new(Options::default(), me, hard_state, PhysicalOffset(0), now.plus(-60_000), 1);
     let mut log = ReplicatedLog::new(EpochLog::new(Epochs::default(), EpochSeed::new(Millis(0), 1)));
     log.member = Some(Member::new(raft, me, "g", now));
-    let extent_at = |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), has_disk_space: true };
+    let extent_at =
+        |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), has_disk_space: true };
     let (mut effect_names, mut end, mut effects) = (Vec::new(), 0, Vec::new());
     for _ in 0..10 {
         log.tick(extent_at(end), &mut effects);
@@ -35,7 +36,9 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                     let message = Message::VoteAnswer { term, granted: true };
                     log.handle_event(extent_at(end), Event::Message { from, message }, &mut effects);
                 }
-                Effect::Save { hard_state } => log.handle_event(extent_at(end), Event::Saved { hard_state }, &mut effects),
+                Effect::Save { hard_state } => {
+                    log.handle_event(extent_at(end), Event::Saved { hard_state }, &mut effects)
+                }
                 Effect::Elected { .. } => {
                     log.on_promoted(PhysicalOffset(end));
                     assert!(log.epoch_log.take_unsaved(now).is_some());

@@ -63,7 +63,8 @@ mod tests {
 
     fn check_advance(committed: i64, replicated: i64, marker_end: Option<i64>, end: i64, expected: i64) {
         let log = LogEnd { epoch: Term(3), end: PhysicalOffset(end) };
-        let actual = advance_commit(PhysicalOffset(committed), PhysicalOffset(replicated), marker_end.map(PhysicalOffset), log);
+        let actual =
+            advance_commit(PhysicalOffset(committed), PhysicalOffset(replicated), marker_end.map(PhysicalOffset), log);
         assert_eq!(actual, PhysicalOffset(expected));
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::chance::SplitMix64;
-use super::doubt::LogLossRecovery;
 use super::election::VoteTally;
-use super::leading::{LeaderState, Progress};
-use super::{Action, SuspectedLogLoss, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, Term};
+use super::leader::{LeaderState, Progress};
+use super::log_loss::LogLossRecovery;
+use super::rng::SplitMix64;
+use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, SuspectedLogLoss, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// Promises that wait for the disk; a group has fewer members.
@@ -96,7 +96,8 @@ impl Raft {
             false => rng.between(options.election_min_millis, options.election_max_millis),
         };
         let bootstrap_until = now.plus(BOOTSTRAP_ELECTION_TIMEOUTS * options.election_max_millis);
-        let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown) && hard_state.membership.id.term == Term(0);
+        let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
+            && hard_state.membership.id.term == Term(0);
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);
         Raft {
             options,

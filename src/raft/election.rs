@@ -81,7 +81,8 @@ impl Raft {
     }
 
     fn extend_vote_timeout(&mut self, millis: i64) {
-        self.vote_extension_millis = self.vote_extension_millis.max(millis).min(VOTE_EXTENSION_TIMEOUTS_MAX * self.options.election_max_millis);
+        self.vote_extension_millis =
+            self.vote_extension_millis.max(millis).min(VOTE_EXTENSION_TIMEOUTS_MAX * self.options.election_max_millis);
     }
 
     fn new_tally(&self, now: Moment, is_transfer: bool) -> VoteTally {
@@ -190,11 +191,17 @@ impl Raft {
         membership: Membership,
     ) {
         let is_leader = matches!(self.state, State::Leader(_));
-        let granted = term > self.hard_state.term && !is_leader && !self.is_in_leader_lease(now) && self.is_eligible_candidate(from, logs, &membership);
+        let granted = term > self.hard_state.term
+            && !is_leader
+            && !self.is_in_leader_lease(now)
+            && self.is_eligible_candidate(from, logs, &membership);
         let requested_term = if granted && !self.is_vote_trusted(now) { Term(0) } else { term };
         self.adopt_membership(now, membership);
         let membership = self.hard_state.membership.clone();
-        self.send(from, Message::PreVoteAnswer { term: self.hard_state.term, asked: requested_term, granted, membership });
+        self.send(
+            from,
+            Message::PreVoteAnswer { term: self.hard_state.term, asked: requested_term, granted, membership },
+        );
     }
 
     /// [`Message::PreVoteAnswer`] comes.
@@ -217,7 +224,9 @@ impl Raft {
                 tally.record_vote(from, is_trusted);
                 self.start_election_if_pre_vote_won(now, log);
             }
-            State::Candidate(_) if granted && requested_term == self.hard_state.term && requested_term == term => self.count_vote(now, from, false),
+            State::Candidate(_) if granted && requested_term == self.hard_state.term && requested_term == term => {
+                self.count_vote(now, from, false)
+            }
             _ => {}
         }
     }
@@ -257,7 +266,12 @@ impl Raft {
             from,
             match granted && !is_trusted {
                 false => Message::VoteAnswer { term, granted },
-                true => Message::PreVoteAnswer { term, asked: term, granted, membership: self.hard_state.membership.clone() },
+                true => Message::PreVoteAnswer {
+                    term,
+                    asked: term,
+                    granted,
+                    membership: self.hard_state.membership.clone(),
+                },
             },
         );
     }

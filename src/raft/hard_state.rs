@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{SuspectedLogLoss, MEMBERS_MAX, MemberId, Membership, MembershipId, Term};
+use super::{MEMBERS_MAX, MemberId, Membership, MembershipId, SuspectedLogLoss, Term};
 
 /// What must be on disk before any promise that depends on it: Raft's persistent state without the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,7 +103,10 @@ fn term(text: &str) -> Result<Term, HardStateFileError> {
 }
 
 fn member(text: &str) -> Result<MemberId, HardStateFileError> {
-    text.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(MemberId).ok_or(HardStateFileError("not a member"))
+    text.strip_prefix('n')
+        .and_then(|digits| digits.parse().ok())
+        .map(MemberId)
+        .ok_or(HardStateFileError("not a member"))
 }
 
 fn members(text: &str) -> Result<BTreeSet<MemberId>, HardStateFileError> {
@@ -129,10 +132,15 @@ mod tests {
         hard_state.membership.learners.insert(MemberId(3));
         let text = "term=7\nvotedFor=n1\nmembership=0-1\nvoters=n0;n1;n12\nlearners=n3\n";
         check(&hard_state, text);
-        for (suspected_log_loss, line) in
-            [(SuspectedLogLoss::Tail, "doubt=tail\n"), (SuspectedLogLoss::Unknown, "doubt=anything\n"), (SuspectedLogLoss::WholeLog, "doubt=log\n")]
-        {
-            check(&HardState { suspected_log_loss: Some(suspected_log_loss), ..hard_state.clone() }, &format!("{text}{line}"));
+        for (suspected_log_loss, line) in [
+            (SuspectedLogLoss::Tail, "doubt=tail\n"),
+            (SuspectedLogLoss::Unknown, "doubt=anything\n"),
+            (SuspectedLogLoss::WholeLog, "doubt=log\n"),
+        ] {
+            check(
+                &HardState { suspected_log_loss: Some(suspected_log_loss), ..hard_state.clone() },
+                &format!("{text}{line}"),
+            );
         }
     }
 

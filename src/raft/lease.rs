@@ -7,7 +7,7 @@
 //! voter        hears |<-- election time: votes for nobody -->|
 //! ```
 
-use super::leading::LeaderState;
+use super::leader::LeaderState;
 use super::{MemberId, Raft};
 use crate::protocol::ids::Moment;
 
@@ -15,12 +15,16 @@ impl Raft {
     /// Since when a majority is known to stand by the leader: the oldest of the newest heartbeats that a majority has answered, by when they were
     /// sent.
     fn quorum_acked_at(&self, now: Moment, acked_at: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
-        self.saved.membership.quorum_value(|member| if member == self.me { Some(now) } else { acked_at(member) }).flatten()
+        self.saved
+            .membership
+            .quorum_value(|member| if member == self.me { Some(now) } else { acked_at(member) })
+            .flatten()
     }
 
     /// Whether no other member can have been elected.
     pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
-        let acked_at = |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
+        let acked_at =
+            |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
         self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
     }
 

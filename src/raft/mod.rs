@@ -44,17 +44,17 @@
 //! never goes back; the word of a member that may have lost bytes elects nobody unless all voters agree; no two members may accept writes at one time, as long as clocks differ by less than 5 % each.
 //! Must not know: brokers, stores, sockets. Time and chance come from outside.
 
-mod chance;
-mod change;
 mod commit;
 mod core;
-mod doubt;
 mod election;
 mod event;
-mod following;
+mod follower;
 mod hard_state;
-mod leading;
+mod leader;
 mod lease;
+mod log_loss;
+mod membership_change;
+mod rng;
 mod transfer;
 
 #[cfg(test)]
@@ -62,9 +62,9 @@ mod tests;
 
 pub use self::core::Raft;
 pub use crate::protocol::raft::{Envelope, LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message, Term};
-pub use change::ChangeRefused;
-pub use doubt::SuspectedLogLoss;
 pub use event::{Action, Event, MemberChange, Options, Role};
-pub use hard_state::{HardStateFileError, HardState};
-pub use leading::Progress;
+pub use hard_state::{HardState, HardStateFileError};
+pub use leader::Progress;
+pub use log_loss::SuspectedLogLoss;
+pub use membership_change::ChangeRefused;
 pub use transfer::TransferRefused;

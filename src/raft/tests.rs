@@ -242,7 +242,12 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
             |term: i32| Message::Vote { term: Term(term), log: LOG, membership: membership.clone(), takes_over: false };
         let pre_vote = Message::PreVote { term: Term(3), log: LOG, membership: membership.clone() };
         let requested_term = if is_trusted { Term(3) } else { Term(0) };
-        let response = Message::PreVoteAnswer { term: Term(2), asked: requested_term, granted: true, membership: membership.clone() };
+        let response = Message::PreVoteAnswer {
+            term: Term(2),
+            asked: requested_term,
+            granted: true,
+            membership: membership.clone(),
+        };
         assert_eq!(responses(&mut raft, at, 1, pre_vote), [response], "{log_loss:?} at {at}");
         let response = match is_trusted {
             true => Message::VoteAnswer { term: Term(3), granted: true },
@@ -325,21 +330,28 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     };
     assert!(!clears_log_loss(durable(100)) && !clears_log_loss(matched(100)), "nobody has said how much there is");
     assert!(!clears_log_loss(Event::Following { term: Term(1), end: PhysicalOffset(50) }));
-    assert!(!clears_log_loss(Event::Following { term: Term(2), end: PhysicalOffset(90) }) || !clears_log_loss(durable(80)));
+    assert!(
+        !clears_log_loss(Event::Following { term: Term(2), end: PhysicalOffset(90) }) || !clears_log_loss(durable(80))
+    );
     let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
     responses(&mut raft, 0, 1, heartbeat(2, 0));
     handle(&mut raft, 0, Event::Following { term: Term(2), end: PhysicalOffset(90) });
     for event in [matched(100), durable(80), matched(89), durable(100)] {
         assert_eq!(handle(&mut raft, 0, event), [], "not before all of it is here and safe");
     }
-    assert!(matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard.suspected_log_loss.is_none()));
+    assert!(
+        matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard.suspected_log_loss.is_none())
+    );
 }
 
 /// Its disk is new: a leader that lives by its former word must end before it is followed.
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
-    let hard_state =
-        HardState { suspected_log_loss: Some(SuspectedLogLoss::Unknown), membership: member().membership().clone(), ..HardState::default() };
+    let hard_state = HardState {
+        suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+        membership: member().membership().clone(),
+        ..HardState::default()
+    };
     let new = || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
     let mut raft = new();
     assert_eq!(responses(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
@@ -357,7 +369,8 @@ fn a_slow_vote_counts_unless_the_candidate_stalled() {
         raft.tick(Moment(0), LOG, &mut Vec::new());
         let membership = raft.membership().clone();
         let message = Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership };
-        let Some(Action::Save { hard_state }) = handle(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
+        let Some(Action::Save { hard_state }) =
+            handle(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
         else {
             panic!("it stands");
         };

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use super::connection::{ParkRequest, OutboxWork};
+use super::connection::{OutboxWork, ParkRequest};
 use super::counters::add;
-use super::inbound::{DecodeError, Inbound, Decoded, ReadOutcome};
-use super::open_set::{OpenSetGuard, OpenSet};
-use super::outbound::{Outbound, BufferedSocket};
+use super::inbound::{DecodeError, Decoded, Inbound, ReadOutcome};
+use super::open_set::{OpenSet, OpenSetGuard};
+use super::outbound::{BufferedSocket, Outbound};
 use super::request::{ReplySlot, Request, Service};
 use super::transport::Transport;
 use super::{CloseReason, Connection, Counters};
@@ -114,7 +114,8 @@ impl Driver {
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
         let blocked = self.write(context)?;
         let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
-        let read_state = if draining || (blocked && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
+        let read_state =
+            if draining || (blocked && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
         if read_state == ReadState::Progress {
             return Ok(true);
         }

@@ -15,7 +15,10 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Looks at each connection of a port before remoting does.
 pub trait Greeter: Send + Sync {
     /// Returns the connection if frames follow on it; else it has closed it or passed it on. Dropped when the port closes.
-    fn greet(&self, arrival: AcceptedConnection) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>>;
+    fn greet(
+        &self,
+        arrival: AcceptedConnection,
+    ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>>;
 }
 
 impl fmt::Debug for dyn Greeter {

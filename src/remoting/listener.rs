@@ -10,11 +10,11 @@ use super::Counters;
 use super::counters::add;
 use super::driver::Driver;
 use super::greeting::Greeter;
+use super::local_ports::PortRegistration;
 use super::open_set::OpenSet;
-use super::own_ports::PortRegistration;
 use super::request::Service;
 use super::transport::Transport;
-use crate::env::{self, Acceptor, AcceptedConnection, AcceptError, TaskKind, Tasks};
+use crate::env::{self, AcceptError, AcceptedConnection, Acceptor, TaskKind, Tasks};
 
 /// Connections the kernel keeps until they are accepted (Java: `SO_BACKLOG` 1024).
 pub const BACKLOG: i32 = 1024;

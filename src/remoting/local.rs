@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use super::counters::add;
 use super::driver::{deliver, finish_connection};
 use super::listener::Port;
-use super::open_set::{OpenSetGuard, OpenSet};
+use super::open_set::{OpenSet, OpenSetGuard};
 use super::outgoing::Outgoing;
 use super::request::Service;
 use super::{CloseReason, Connection};

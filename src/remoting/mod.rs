@@ -23,6 +23,8 @@
 
 use std::time::Duration;
 
+mod activity;
+mod backpressure;
 mod budget;
 mod client;
 mod connection;
@@ -33,26 +35,24 @@ mod inbound;
 mod limits;
 mod listener;
 mod local;
+mod local_ports;
 mod open_set;
 mod outbound;
 mod outgoing;
-mod own_ports;
-mod pace;
 mod proxy_header;
 mod request;
-mod signs;
 mod transport;
 mod weight;
 
 pub use client::Client;
-pub(crate) use connection::{OutboundCharge, ReadPermit};
 pub use connection::{Connection, ConnectionId};
+pub(crate) use connection::{OutboundCharge, ReadPermit};
 pub use counters::{CloseReason, Counters};
 pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub use outgoing::LazyResponse;
-pub use request::{Gate, RequestOutcome, ReplySlot, Request, Service, Ticket, UnsentResponse};
+pub use request::{Gate, ReplySlot, Request, RequestOutcome, Service, Ticket, UnsentResponse};
 pub use transport::Transport;
 
 use std::net::SocketAddr;

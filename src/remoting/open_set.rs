@@ -199,10 +199,19 @@ impl Drop for OpenSetGuard {
 mod tests {
     use super::*;
 
-    const RULES: SweepRules = SweepRules { idle_sweeps: 8, slow_frame_sweeps: 2, partial_budget_low: false, outbound_budget_exhausted: false };
+    const RULES: SweepRules = SweepRules {
+        idle_sweeps: 8,
+        slow_frame_sweeps: 2,
+        partial_budget_low: false,
+        outbound_budget_exhausted: false,
+    };
 
     /// Sweeps the sights in order and returns the number of the sweep that closes, with its reason.
-    fn check(rules: SweepRules, samples: impl IntoIterator<Item = ActivitySample>, expected: Option<(usize, CloseReason)>) {
+    fn check(
+        rules: SweepRules,
+        samples: impl IntoIterator<Item = ActivitySample>,
+        expected: Option<(usize, CloseReason)>,
+    ) {
         let mut history = SweepHistory::default();
         let mut closed = None;
         for (number, sample) in samples.into_iter().enumerate() {
@@ -229,7 +238,9 @@ mod tests {
 
     #[test]
     fn a_peer_awaiting_a_response_stays_open_unless_it_stops_reading() {
-        let awaiting_response = |blocked| (0..20).map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, blocked) });
+        let awaiting_response = |blocked| {
+            (0..20).map(move |_| ActivitySample { has_requests_in_flight: true, ..sample(0, 0, false, blocked) })
+        };
         check(RULES, awaiting_response(false), None);
         check(RULES, awaiting_response(true), Some((8, CloseReason::SlowPeer)));
     }

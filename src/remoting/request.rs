@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Connection;
 use super::connection::Writer;
-use super::outgoing::{EchoedFields, Outgoing, LazyResponse};
+use super::outgoing::{EchoedFields, LazyResponse, Outgoing};
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use super::budget::Budget;
-use super::own_ports::LocalPorts;
+use super::local_ports::LocalPorts;
 use super::{ConnectionId, Limits};
 use crate::env::{ConnectionLimit, WhenFull};
 use crate::protocol::frame::MAX_FRAME;

@@ -35,7 +35,12 @@ pub struct NotEnoughReplicas {
 ///
 /// # Errors
 /// [`NotEnoughReplicas`] before anything is stored.
-pub fn needed(role: Role, options: &Replication, group: Option<ReplicaCounts>, wait_store_ok: bool) -> Result<usize, NotEnoughReplicas> {
+pub fn needed(
+    role: Role,
+    options: &Replication,
+    group: Option<ReplicaCounts>,
+    wait_store_ok: bool,
+) -> Result<usize, NotEnoughReplicas> {
     if role != Role::SyncMaster || !wait_store_ok {
         return Ok(0);
     }
@@ -78,7 +83,11 @@ mod tests {
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
         let actual = needed(Role::SyncMaster, options, known, true);
-        assert_eq!(actual, expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }), "{options:?} {group:?}");
+        assert_eq!(
+            actual,
+            expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }),
+            "{options:?} {group:?}"
+        );
     }
 
     #[test]

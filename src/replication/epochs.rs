@@ -176,7 +176,12 @@ impl Epochs {
     }
 
     /// Up to where both hold their newest common epoch.
-    fn common_epoch_end(&self, end: PhysicalOffset, leader: &Epochs, leader_end: PhysicalOffset) -> Option<PhysicalOffset> {
+    fn common_epoch_end(
+        &self,
+        end: PhysicalOffset,
+        leader: &Epochs,
+        leader_end: PhysicalOffset,
+    ) -> Option<PhysicalOffset> {
         let end_of = |epochs: &Epochs, start, end| epochs.end_after(start).unwrap_or(end);
         let epoch = self.list.iter().rev().find(|epoch| leader.list.contains(epoch))?;
         Some(end_of(self, epoch.start, end).min(end_of(leader, epoch.start, leader_end)))
@@ -239,7 +244,8 @@ mod tests {
     }
 
     fn check(follower: &[(i32, i64)], end: i64, leader: &[(i32, i64)], leader_end: i64, expected: Option<i64>) {
-        let actual = epochs(follower).consistent_point(PhysicalOffset(end), &epochs(leader), PhysicalOffset(leader_end));
+        let actual =
+            epochs(follower).consistent_point(PhysicalOffset(end), &epochs(leader), PhysicalOffset(leader_end));
         assert_eq!(actual, expected.map(PhysicalOffset), "{follower:?} up to {end}, {leader:?} up to {leader_end}");
     }
 
@@ -263,8 +269,11 @@ mod tests {
     #[test]
     fn logs_without_a_common_epoch_diverge_at_their_common_start() {
         let check = |follower: &[(i32, i64)], leader: &[(i32, i64)], expected: Option<i64>| {
-            let actual =
-                epochs(follower).consistent_point_with_elected(PhysicalOffset(250), &epochs(leader), PhysicalOffset(900));
+            let actual = epochs(follower).consistent_point_with_elected(
+                PhysicalOffset(250),
+                &epochs(leader),
+                PhysicalOffset(900),
+            );
             assert_eq!(actual, expected.map(PhysicalOffset), "{follower:?}, {leader:?}");
         };
         check(&[(1, 0), (3, 200)], &[(1, 0), (2, 100)], Some(100));
@@ -286,13 +295,18 @@ mod tests {
 
     #[test]
     fn empty_logs_started_in_the_same_second_get_distinct_epochs() {
-        let first =
-            |random| Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random));
+        let first = |random| {
+            Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random))
+        };
         assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_RANGE - 1)], [1, 1_001, 200_000_000]);
         // What the first master wrote is not the second one's.
         let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));
-        let consistent_point = |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));
-        assert_eq!([consistent_point(&slave, &master), consistent_point(&master, &slave)], [Some(PhysicalOffset(0)), None]);
+        let consistent_point =
+            |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));
+        assert_eq!(
+            [consistent_point(&slave, &master), consistent_point(&master, &slave)],
+            [Some(PhysicalOffset(0)), None]
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@
 
 use super::epochs::Epochs;
 use super::sender::{LinkCloseReason, LinkOptions, LogState};
-use crate::protocol::ha::{Dialect, TransferHeader, Hello, Report, Welcome};
+use crate::protocol::ha::{Dialect, Hello, Report, TransferHeader, Welcome};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
@@ -148,7 +148,12 @@ impl Follower {
     ///
     /// # Errors
     /// Why this log cannot follow that leader.
-    pub fn on_welcome(&mut self, now: Moment, welcome: &Welcome, log: &LogState) -> Result<HandshakeResult, LinkCloseReason> {
+    pub fn on_welcome(
+        &mut self,
+        now: Moment,
+        welcome: &Welcome,
+        log: &LogState,
+    ) -> Result<HandshakeResult, LinkCloseReason> {
         self.last_received = now;
         let leader_term = welcome.reign.map(|info| info.term);
         if leader_term != self.term {
@@ -223,8 +228,12 @@ impl Follower {
     pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         let dialect = match self.state {
             // The greeting is a report to a Java leader, so it must not promise what a power failure may take.
-            State::Disconnected { .. } if log.durable < log.end => return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) }),
-            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MILLIS.1 => return Ok(Step::Connect),
+            State::Disconnected { .. } if log.durable < log.end => {
+                return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) });
+            }
+            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MILLIS.1 => {
+                return Ok(Step::Connect);
+            }
             State::Disconnected { retry_at } => return Ok(Step::Wait { until: retry_at }),
             State::Handshaking => None,
             State::Following { dialect } => Some(dialect),
@@ -265,7 +274,9 @@ impl Follower {
     pub fn on_disconnected(&mut self, now: Moment) {
         let delay = match self.failures {
             0 => 0,
-            failures => RECONNECT_DELAY_MILLIS.0.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max()),
+            failures => {
+                RECONNECT_DELAY_MILLIS.0.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max())
+            }
         };
         self.failures += 1;
         self.state = State::Disconnected { retry_at: now.plus(delay) };
@@ -275,7 +286,9 @@ impl Follower {
 /// An elected leader whose epochs begin later than those of this log had what they have in common, and has deleted it.
 fn no_epoch_in_common(log: &LogState, leader: &Epochs) -> LinkCloseReason {
     match (log.epochs.list().first(), leader.list().first()) {
-        (Some(own), Some(other)) if own.start < other.start => LinkCloseReason::LogGap { end: log.end, first: other.start },
+        (Some(own), Some(other)) if own.start < other.start => {
+            LinkCloseReason::LogGap { end: log.end, first: other.start }
+        }
         _ => LinkCloseReason::NoCommonEpoch,
     }
 }
@@ -287,8 +300,13 @@ mod tests {
     use super::*;
     use crate::protocol::ha::{Epoch, LeaderInfo};
 
-    const OPTIONS: LinkOptions =
-        LinkOptions { heartbeat_millis: 5_000, idle_timeout_millis: 20_000, batch_bytes: 100, flow_limit: None, port: 10_921 };
+    const OPTIONS: LinkOptions = LinkOptions {
+        heartbeat_millis: 5_000,
+        idle_timeout_millis: 20_000,
+        batch_bytes: 100,
+        flow_limit: None,
+        port: 10_921,
+    };
 
     fn epochs(list: &[(i32, i64)]) -> Vec<Epoch> {
         list.iter().map(|&(number, start)| Epoch { number, start: PhysicalOffset(start) }).collect()
@@ -338,7 +356,11 @@ mod tests {
         let log = log(end, end, own);
         let welcome = Welcome { end: PhysicalOffset(leader_end), epochs: epochs(leader), reign: None };
         let result = follower(&log).on_welcome(Moment(0), &welcome, &log);
-        assert_eq!(result.map(|agreed| agreed.truncate_to), expected.map(|cut| cut.map(PhysicalOffset)), "{own:?} {end}");
+        assert_eq!(
+            result.map(|agreed| agreed.truncate_to),
+            expected.map(|cut| cut.map(PhysicalOffset)),
+            "{own:?} {end}"
+        );
     }
 
     #[test]
@@ -393,13 +415,17 @@ mod tests {
         let mut follower = follower(&log_with(3));
         follower.on_welcome(Moment(1), &welcome(Some(3)), &log_with(3)).unwrap();
         assert_eq!(follower.step(Moment(1), &log_with(3)), Ok(report(1, 100)));
-        assert_eq!(follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..log_with(4) }), Err(ended(Some(4))));
+        assert_eq!(
+            follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..log_with(4) }),
+            Err(ended(Some(4)))
+        );
     }
 
     #[test]
     fn a_member_behind_the_leaders_retention_reports_a_log_gap() {
         let log_with = |end: i64, list: &[(i32, i64)]| LogState { term: Some(Term(3)), ..log(end, end, list) };
-        let log_gap = |end, first| Err(LinkCloseReason::LogGap { end: PhysicalOffset(end), first: PhysicalOffset(first) });
+        let log_gap =
+            |end, first| Err(LinkCloseReason::LogGap { end: PhysicalOffset(end), first: PhysicalOffset(first) });
         let welcome = |list: &[(i32, i64)]| Welcome {
             end: PhysicalOffset(9_000),
             epochs: epochs(list),
@@ -454,7 +480,10 @@ mod tests {
         let mut follower = connected();
         assert_eq!(follower.on_frame(Moment(1), &header(0, 7_000, 600)), Ok(()));
         assert_eq!(follower.step(Moment(1), &own), Ok(report(0, 7_500)));
-        assert_eq!(connected().on_frame(Moment(1), &header(0, 7_000, 0)), Err(LinkCloseReason::LeaderLogShorter { at: PhysicalOffset(7_000) }));
+        assert_eq!(
+            connected().on_frame(Moment(1), &header(0, 7_000, 0)),
+            Err(LinkCloseReason::LeaderLogShorter { at: PhysicalOffset(7_000) })
+        );
     }
 
     #[test]

@@ -22,8 +22,8 @@
 pub mod ack;
 pub mod epochs;
 pub mod follower;
-pub mod following;
-pub mod leading;
+pub mod follower_task;
+pub mod leader_task;
 pub mod link;
 pub mod progress;
 pub mod rate;
@@ -38,7 +38,7 @@ use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::protocol::raft::Term;
 
 use epochs::Epochs;
-use leading::Traffic;
+use leader_task::Traffic;
 use progress::{Session, SessionId};
 
 /// What links tell the broker they belong to.

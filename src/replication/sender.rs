@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::epochs::Epochs;
 use super::rate::Rate;
-use crate::protocol::ha::{Dialect, TransferHeader, Report};
+use crate::protocol::ha::{Dialect, Report, TransferHeader};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
@@ -238,7 +238,12 @@ impl Sender {
     ///
     /// # Errors
     /// Why the link must be closed.
-    pub fn on_report(&mut self, now: Moment, report: Report, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
+    pub fn on_report(
+        &mut self,
+        now: Moment,
+        report: Report,
+        log: &LogState,
+    ) -> Result<PhysicalOffset, LinkCloseReason> {
         self.check_term(log)?;
         self.last_received = now;
         let end = report.end;
@@ -361,8 +366,13 @@ mod tests {
     use super::*;
     use crate::protocol::ha::Epoch;
 
-    const OPTIONS: LinkOptions =
-        LinkOptions { heartbeat_millis: 5_000, idle_timeout_millis: 20_000, batch_bytes: 100, flow_limit: None, port: 10_921 };
+    const OPTIONS: LinkOptions = LinkOptions {
+        heartbeat_millis: 5_000,
+        idle_timeout_millis: 20_000,
+        batch_bytes: 100,
+        flow_limit: None,
+        port: 10_921,
+    };
 
     fn log(first: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
@@ -403,9 +413,17 @@ mod tests {
         check_start_offset(Dialect::Java, 0, Ok(2_000));
         check_start_offset(Dialect::Ours, 0, Ok(1_000));
         check_start_offset(Dialect::Ours, 2_300, Ok(2_300));
-        check_start_offset(Dialect::Java, 999, Err(LinkCloseReason::FollowerTooFarBehind { follower: PhysicalOffset(999), first }));
+        check_start_offset(
+            Dialect::Java,
+            999,
+            Err(LinkCloseReason::FollowerTooFarBehind { follower: PhysicalOffset(999), first }),
+        );
         for end in [2_301, i64::MAX, i64::from_be_bytes(*b"GET / HT")] {
-            check_start_offset(Dialect::Java, end, Err(LinkCloseReason::FollowerAhead { follower: PhysicalOffset(end), leader }));
+            check_start_offset(
+                Dialect::Java,
+                end,
+                Err(LinkCloseReason::FollowerAhead { follower: PhysicalOffset(end), leader }),
+            );
         }
     }
 

@@ -15,7 +15,7 @@ use super::index;
 use super::recovery::checkpoint::Checkpoint;
 use super::replica::quarantine;
 use super::replica::truncate::{self, TruncationResult};
-use super::retention::disk_usage::{DiskReport, DiskCheckInput, check_disk};
+use super::retention::disk_usage::{DiskCheckInput, DiskReport, check_disk};
 use super::retention::reserve;
 use super::shared::Shared;
 use super::timers::{TimerStep, TimerStepResult};
@@ -186,7 +186,9 @@ impl Job {
             Work::SyncLog { from, to, saves_durable } => {
                 let synced = sync_log(shared, from, to);
                 let path = durable_offset::path(&shared.options.store);
-                WorkResult::SyncLog(synced.and_then(|()| if saves_durable { durable_offset::save(disk, &path, to) } else { Ok(()) }))
+                WorkResult::SyncLog(
+                    synced.and_then(|()| if saves_durable { durable_offset::save(disk, &path, to) } else { Ok(()) }),
+                )
             }
             Work::CreateSegment { base } => WorkResult::CreateSegment(shared.log.create(base).map(|_| base)),
             Work::Prefault { file, range } => {
@@ -212,8 +214,12 @@ impl Job {
             Work::SaveQueueEnds { position } => {
                 WorkResult::SaveQueueEnds(shared.queues.ends_file.save(disk, &shared.queues).map(|()| position))
             }
-            Work::ScanNextOffsets { from, to, deleted } => WorkResult::ScanNextOffsets(next_offsets::scan_next_offsets(shared, from, to, &deleted)),
-            Work::Quarantine { from, dir } => WorkResult::Quarantine(quarantine::quarantine_tail(shared, disk, from, &dir)),
+            Work::ScanNextOffsets { from, to, deleted } => {
+                WorkResult::ScanNextOffsets(next_offsets::scan_next_offsets(shared, from, to, &deleted))
+            }
+            Work::Quarantine { from, dir } => {
+                WorkResult::Quarantine(quarantine::quarantine_tail(shared, disk, from, &dir))
+            }
             Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate::truncate(shared, disk, to, checkpoint)),
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(disk))),
             Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
@@ -234,7 +240,8 @@ pub(super) fn sync_log(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset
 
 impl WriteTails {
     pub(super) fn run(self, shared: &Shared, disk: &dyn Disk) -> TailsWritten {
-        let mut written = TailsWritten { units: 0, files: Vec::new(), index: None, saved_checkpoint: None, failure: None };
+        let mut written =
+            TailsWritten { units: 0, files: Vec::new(), index: None, saved_checkpoint: None, failure: None };
         written.failure = self.try_run(shared, disk, &mut written).err();
         written
     }
@@ -258,7 +265,12 @@ impl WriteTails {
 }
 
 /// The units leave memory here and not in the owner's task, which forty thousand queues would hold up.
-fn write_queues(shared: &Shared, disk: &dyn Disk, selection: TailSelection, written: &mut TailsWritten) -> Result<(), Error> {
+fn write_queues(
+    shared: &Shared,
+    disk: &dyn Disk,
+    selection: TailSelection,
+    written: &mut TailsWritten,
+) -> Result<(), Error> {
     let queues = shared.queues.take_write_list(selection);
     for (index, queue) in queues.iter().enumerate() {
         if shared.queues.is_pending_deletion(&queue.topic) {
@@ -273,7 +285,9 @@ fn write_queues(shared: &Shared, disk: &dyn Disk, selection: TailSelection, writ
             }
             Err(error) => {
                 // Those behind it were taken from the list, too.
-                queues[index..].iter().for_each(|queue| shared.queues.add_to_write_lists(queue, queue.relist(selection)));
+                queues[index..]
+                    .iter()
+                    .for_each(|queue| shared.queues.add_to_write_lists(queue, queue.relist(selection)));
                 return Err(error);
             }
         }
@@ -282,7 +296,12 @@ fn write_queues(shared: &Shared, disk: &dyn Disk, selection: TailSelection, writ
 }
 
 impl CheckpointWork {
-    fn run(mut self, shared: &Shared, disk: &dyn Disk, index: Option<&index::IndexWriteResult>) -> Result<Checkpoint, Error> {
+    fn run(
+        mut self,
+        shared: &Shared,
+        disk: &dyn Disk,
+        index: Option<&index::IndexWriteResult>,
+    ) -> Result<Checkpoint, Error> {
         let id = |written: &QueueFile| (written.queue.serial, written.file.first_unit);
         shared.persist_deletions(disk)?;
         for queue in &self.shortened {

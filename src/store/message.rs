@@ -114,7 +114,9 @@ impl Entry<'_> {
             Entry::Messages(append) | Entry::Copies(append) => {
                 append.messages.iter().for_each(|message| visit(&message.as_record()))
             }
-            Entry::Prepared { template, messages, .. } => messages.records(template).for_each(|(record, _)| visit(&record)),
+            Entry::Prepared { template, messages, .. } => {
+                messages.records(template).for_each(|(record, _)| visit(&record))
+            }
         }
     }
 }

@@ -90,7 +90,7 @@ pub use files::owner;
 pub use job::{Job, JobDone};
 pub use message::{Append, Appended, Entry, NewMessage};
 pub use options::{CommitOffsetSource, Options};
-pub use read::get_message::{ReadBatch, GetStatus, ReadResult, ReadRequest};
+pub use read::get_message::{GetStatus, ReadBatch, ReadRequest, ReadResult};
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read::view::{KeyQuery, KeyRecords, Usage, View};
 pub use recovery::{Phase, Progress, check_log};

@@ -9,16 +9,16 @@ use super::commit_log::append::Writer;
 use super::commit_log::flush::FlushState;
 use super::commit_log::prefault::Prefault;
 use super::dispatch::dispatcher::Arrival;
-use super::dispatch::reput::{Reput, ReputOutput, ReputError};
+use super::dispatch::reput::{Reput, ReputError, ReputOutput};
 use super::error::{AppendError, Error};
-use super::job::{WorkResult, Job, JobDone, Stop, Work, WriteTails};
+use super::job::{Job, JobDone, Stop, Work, WorkResult, WriteTails};
 use super::message::{Append, Appended, Entry};
 use super::read::view::View;
 use super::recovery::RecoveredStore;
 use super::replica::truncate::Truncation;
 use super::retention::admission::Admission;
 use super::retention::disk_limits::Priority;
-use super::retention::maintenance::{TAIL_UNITS_MAX, Maintenance};
+use super::retention::maintenance::{Maintenance, TAIL_UNITS_MAX};
 use super::role::Role;
 use super::shared::Shared;
 use super::timers::{self, DueBatch};
@@ -90,8 +90,17 @@ pub struct Store {
 
 impl Store {
     pub(super) fn new(recovered: RecoveredStore, device: DeviceId, lock: Box<dyn LockGuard>, now: Moment) -> Store {
-        let RecoveredStore { shared, end, dispatched, committed, newest_time, checkpoint, first_lost, has_lost_messages, .. } =
-            recovered;
+        let RecoveredStore {
+            shared,
+            end,
+            dispatched,
+            committed,
+            newest_time,
+            checkpoint,
+            first_lost,
+            has_lost_messages,
+            ..
+        } = recovered;
         let (unsynced_files, unsynced_index) = (recovered.unsynced_files, recovered.unsynced_index);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
@@ -261,7 +270,13 @@ impl Store {
         };
         let records_max = TAIL_UNITS_MAX.saturating_sub(self.maintenance.tail_units);
         let (origin, metadata_changes) = (self.offset_origin(), &mut self.metadata_changes);
-        let mut output = ReputOutput { arrivals, tail_growth: 0, restarted: Vec::new(), metadata_changes, deleted_topics: Vec::new() };
+        let mut output = ReputOutput {
+            arrivals,
+            tail_growth: 0,
+            restarted: Vec::new(),
+            metadata_changes,
+            deleted_topics: Vec::new(),
+        };
         let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
         self.maintenance.shortened.append(&mut output.restarted);
@@ -507,15 +522,19 @@ impl Store {
     pub fn is_drained(&self) -> bool {
         let done = self.flush.flushed() == self.flush.written() && self.reput.dispatched() == self.flush.confirmed();
         // A store that has failed begins no cut any more.
-        let is_truncating =
-            self.truncation.as_ref().is_some_and(|truncation| !matches!(truncation, Truncation::Requested { .. }) || self.poisoned.is_none());
+        let is_truncating = self
+            .truncation
+            .as_ref()
+            .is_some_and(|truncation| !matches!(truncation, Truncation::Requested { .. }) || self.poisoned.is_none());
         let done = done && self.maintenance.topics_to_delete.is_empty();
         self.is_idle() && !is_truncating && (done || self.poisoned.is_some())
     }
 
     /// Whether no job runs, but for one that cuts the log back.
     pub(super) fn is_idle(&self) -> bool {
-        let maintenance = self.maintenance.running || self.maintenance.is_checking_disk || self.maintenance.creating_segment.is_some();
+        let maintenance = self.maintenance.running
+            || self.maintenance.is_checking_disk
+            || self.maintenance.creating_segment.is_some();
         !self.flush.is_running()
             && !self.reput.is_reading()
             && !self.maintenance.is_scanning_offsets
@@ -535,8 +554,11 @@ impl Store {
         self.stopping = true;
         let healthy = self.poisoned.is_none();
         let clean = healthy && self.reput.dispatched() == self.flush.confirmed();
-        let tails =
-            if healthy { self.plan_tail_write(now, clean) } else { WriteTails { queues: None, index_name: None, checkpoint_work: None } };
+        let tails = if healthy {
+            self.plan_tail_write(now, clean)
+        } else {
+            WriteTails { queues: None, index_name: None, checkpoint_work: None }
+        };
         let sync_range = if healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
         let wheel = self.wheel_step(now, None).filter(|_| healthy);
         let stop = Stop { sync_range, tails, wheel, is_clean: clean, lock: self.lock.take() };

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
+use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::command::Command;
@@ -16,7 +16,7 @@ use mqcontainer::protocol::ids::Now;
 use mqcontainer::remoting::{ConnectionId, LazyResponse};
 use mqcontainer::store::{Job, Progress};
 
-use crate::parts::{StageCost, measure_stage, allocated};
+use crate::stages::{StageCost, allocated, measure_stage};
 use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
 
 /// Messages of one turn.

@@ -13,8 +13,8 @@ use mqcontainer::protocol::ids::{Millis, QueueId};
 use mqcontainer::protocol::json;
 use tokio::task::JoinHandle;
 
-use crate::draws::SeededRng;
 use crate::journal::{AckedMessage, Journal, Queue};
+use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer};
 
 /// Producers at a time, each with a connection of its own to one of the brokers.

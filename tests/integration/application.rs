@@ -80,7 +80,10 @@ impl Application {
         fresh_consumer.read_until_complete(&sent).await;
         for (name, first) in &consumer.received {
             let common_len = first.len().min(fresh_consumer.received[name].len());
-            assert!(first[..common_len] == fresh_consumer.received[name][..common_len], "{name}: other messages than before");
+            assert!(
+                first[..common_len] == fresh_consumer.received[name][..common_len],
+                "{name}: other messages than before"
+            );
         }
         sent
     }
@@ -195,7 +198,10 @@ impl Consumer {
 
     async fn read_until_complete(&mut self, sent: &AckedMessages) {
         let missing = |read: &BTreeMap<String, Vec<String>>| {
-            sent.0.iter().map(|(name, sent)| missing_count(read.get(name).map_or(&[], Vec::as_slice), sent)).sum::<usize>()
+            sent.0
+                .iter()
+                .map(|(name, sent)| missing_count(read.get(name).map_or(&[], Vec::as_slice), sent))
+                .sum::<usize>()
         };
         let reading = async {
             while missing(&self.received) > 0 {

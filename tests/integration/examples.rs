@@ -18,12 +18,18 @@ fn assert_example_prints(name: &str, expected: &[&str]) {
 
 #[test]
 fn two_masters() {
-    assert_example_prints("two_masters", &["knows 2 masters", "hello 2 from broker-a", "hello 2 from broker-b", "both stopped"]);
+    assert_example_prints(
+        "two_masters",
+        &["knows 2 masters", "hello 2 from broker-a", "hello 2 from broker-b", "both stopped"],
+    );
 }
 
 #[test]
 fn embed() {
-    assert_example_prints("embed", &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"]);
+    assert_example_prints(
+        "embed",
+        &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"],
+    );
 }
 
 #[test]
@@ -55,7 +61,10 @@ fn crossed() {
 
 #[test]
 fn controller() {
-    assert_example_prints("controller", &["a slave has taken over: SEND_OK", "the old master is back as a slave, and has [\"1\", "]);
+    assert_example_prints(
+        "controller",
+        &["a slave has taken over: SEND_OK", "the old master is back as a slave, and has [\"1\", "],
+    );
 }
 
 #[test]

@@ -18,8 +18,12 @@ fn mqadmin_shows_timers_transactions_pops_and_traces() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let conf = "traceTopicEnable=true\ntransactionTimeOut=500\ntransactionCheckInterval=500\ntransactionCheckMax=1";
-    let server =
-        store_swap::start(java, implementation_under_test(), directory.path(), &Broker::replica("broker-a", 0, conf, directory.path()));
+    let server = store_swap::start(
+        java,
+        implementation_under_test(),
+        directory.path(),
+        &Broker::replica("broker-a", 0, conf, directory.path()),
+    );
     run::java(java, &server, "KindsAdmin", &[&script("kinds.script")]);
 }
 

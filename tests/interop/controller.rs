@@ -41,7 +41,13 @@ fn mqadmin_queries_and_manages_native_controllers() {
     let [first, second] = replicas(&addresses, directory.path()).map(|replica| Broker { name: "broker-a", ..replica });
     let masters = vec![first, Broker::new("broker-b", directory.path())];
     let server = Server::native(&create_subdir(directory.path(), "first"), masters, Some(&namesrv.namesrv));
-    let _slave = Server::single_broker(java, Implementation::Native, &create_subdir(directory.path(), "second"), &second, &namesrv);
+    let _slave = Server::single_broker(
+        java,
+        Implementation::Native,
+        &create_subdir(directory.path(), "second"),
+        &second,
+        &namesrv,
+    );
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/java/controller.script");
     let (controller, second) = (format!("CONTROLLER={}", addresses[0]), format!("SECOND={}", second.address()));
     run::java(java, &server, "MqAdmin", &[script, &controller, &second]);
@@ -56,7 +62,13 @@ fn fail_over_and_back(controllers: Implementation, peers: [Implementation; 2]) {
     let brokers = replicas(&addresses, directory.path());
     namesrv.brokers.push(brokers[0].clone());
     let start_broker = |number: usize, incarnation: &str| {
-        Server::single_broker(java, peers[number], &create_subdir(directory.path(), incarnation), &brokers[number], &namesrv)
+        Server::single_broker(
+            java,
+            peers[number],
+            &create_subdir(directory.path(), incarnation),
+            &brokers[number],
+            &namesrv,
+        )
     };
     // A Java master that is deposed while it lives may acknowledge what no other replica has.
     let failback_method = if peers[1] == Implementation::Native { "electMaster" } else { "kill" };
@@ -121,7 +133,8 @@ fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() ->
     runtime.block_on(group.make_master(1));
     java_node.kill();
     native_node.stop();
-    let _swapped = (start_broker(1, Implementation::Java, "java-again"), start_broker(0, Implementation::Native, "ours-again"));
+    let _swapped =
+        (start_broker(1, Implementation::Java, "java-again"), start_broker(0, Implementation::Native, "ours-again"));
     for master in [1, 0] {
         runtime.block_on(group.make_master(master));
         runtime.block_on(group.send(master, "f"));
@@ -147,11 +160,13 @@ impl Operator<'_> {
         let is_in_sync = || async {
             let response =
                 self.peer.ask(self.controller, elect.clone()).await.ok().filter(|response| response.code == 2011)?;
-            let sync_state_set_size = from_java::<Value>(&response.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
+            let sync_state_set_size =
+                from_java::<Value>(&response.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
             // A Java slave would hear it from its NameServer, ten seconds later.
             let ha_info = self.peer.call(&master, command(906, "", "")).await.ok()?;
             ha_info.ext.get("masterHaAddress").filter(|address| !address.is_empty())?;
-            let is_caught_up = self.peer.ha_status(&master).await.ok()?.ha_connection_info.iter().any(|link| link.diff == 0);
+            let is_caught_up =
+                self.peer.ha_status(&master).await.ok()?.ha_connection_info.iter().any(|link| link.diff == 0);
             if !is_caught_up {
                 self.peer.call(&slave, Command { code: 906, ext: ha_info.ext, ..Command::default() }).await.ok()?;
             }
@@ -229,19 +244,25 @@ const REQUESTS: &[(i32, &str, &str, i32)] = &[
 fn a_native_controller_responds_like_java_and_takes_over_its_log() -> Outcome<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
-    let (mut server, java_node) = start_controllers(java, Implementation::Java, 1, &create_subdir(directory.path(), "java"));
-    let (_native_server, native_node) = start_controllers(java, Implementation::Native, 1, &create_subdir(directory.path(), "ours"));
+    let (mut server, java_node) =
+        start_controllers(java, Implementation::Java, 1, &create_subdir(directory.path(), "java"));
+    let (_native_server, native_node) =
+        start_controllers(java, Implementation::Native, 1, &create_subdir(directory.path(), "ours"));
     let (one, two) = (free_address(), free_address());
     tokio::runtime::Runtime::new()?.block_on(async {
         let peer = support::Peer::new();
         for (code, fields, body, expected) in REQUESTS {
             let request = command(*code, &fields.replace("ONE", &one).replace("TWO", &two), body);
-            let (java_response, native_response) = (peer.ask(&java_node[0], request.clone()).await?, peer.ask(&native_node[0], request).await?);
+            let (java_response, native_response) =
+                (peer.ask(&java_node[0], request.clone()).await?, peer.ask(&native_node[0], request).await?);
             let context = format!("{code} {fields} {body}: {java_response:?} {native_response:?}");
             assert_eq!((java_response.code, native_response.code), (*expected, *expected), "{context}");
             if matches!(expected, 0 | 2011) {
                 let json = |response: &Command| from_java::<Value>(&response.body.to_bytes()).ok();
-                assert!(java_response.ext.iter().all(|(name, value)| native_response.ext.get(name) == Some(value)), "{context}");
+                assert!(
+                    java_response.ext.iter().all(|(name, value)| native_response.ext.get(name) == Some(value)),
+                    "{context}"
+                );
                 assert_eq!(json(&java_response), json(&native_response), "{context}");
             }
         }
@@ -249,7 +270,10 @@ fn a_native_controller_responds_like_java_and_takes_over_its_log() -> Outcome<()
             let peer = support::Peer::new();
             let groups = peer.call(&java_node[0], command(1006, "", r#"["b","gone"]"#)).await.ok()?;
             let groups = from_java::<Value>(&groups.body.to_bytes()).ok()?.to_string().replace("true", "false");
-            Some((groups, peer.call(&java_node[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned()))
+            Some((
+                groups,
+                peer.call(&java_node[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned(),
+            ))
         };
         let before = controller_state().await.ok_or("Java does not answer")?;
         server.kill();

@@ -9,7 +9,11 @@ fn lite_topics_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker = Broker::replica("broker-a", 0, "enableLmq=true\nenableMultiDispatch=true", directory.path());
-    for (incarnation, peer) in [Implementation::Native, Implementation::Java, Implementation::Native, Implementation::Native].into_iter().enumerate() {
+    for (incarnation, peer) in
+        [Implementation::Native, Implementation::Java, Implementation::Native, Implementation::Native]
+            .into_iter()
+            .enumerate()
+    {
         if incarnation == 3 {
             // The last one makes the queues of what both have written into the log.
             std::fs::remove_dir_all(broker.store.join("consumequeue")).unwrap();

@@ -115,7 +115,8 @@ impl Prometheus {
         let description = format!("{alert} of {name}={value} {}", if fires { "fires" } else { "is over" });
         until(&description, || async {
             let Ok(data) = self.api("alerts").await else { return false };
-            let is_match = |candidate: &&Value| candidate["labels"]["alertname"] == alert && candidate["labels"][name] == value;
+            let is_match =
+                |candidate: &&Value| candidate["labels"]["alertname"] == alert && candidate["labels"][name] == value;
             let mut candidate = data["alerts"].as_array().into_iter().flatten().filter(is_match);
             if fires { candidate.any(|candidate| candidate["state"] == "firing") } else { candidate.next().is_none() }
         })
@@ -157,8 +158,10 @@ impl Prometheus {
         let dropped = self.query(dropped).await?;
         assert!(dropped.len() == CONTAINERS && dropped.iter().all(|(_, samples)| *samples == 0.0), "{dropped:?}");
         // On a busy machine a scrape may take longer than the second it has.
-        let failed_scrapes = format!("up{{instance!=\"{killed}\"}} == 0 and on (instance) scrape_duration_seconds < 0.9");
-        let failed_scrapes = self.query(&format!("count_over_time(({failed_scrapes})[{}s:1s])", since.elapsed().as_secs())).await?;
+        let failed_scrapes =
+            format!("up{{instance!=\"{killed}\"}} == 0 and on (instance) scrape_duration_seconds < 0.9");
+        let failed_scrapes =
+            self.query(&format!("count_over_time(({failed_scrapes})[{}s:1s])", since.elapsed().as_secs())).await?;
         assert!(failed_scrapes.is_empty(), "{failed_scrapes:?}");
         let (_, self_metrics) = get(self.address, "/metrics").await?;
         for name in DROPPED_SAMPLE_COUNTERS {
@@ -216,13 +219,7 @@ impl Fleet {
     fn new(dir: &Path) -> Fleet {
         let ports = |port_offsets: &[i32]| std::array::from_fn(|_| free_ports(port_offsets));
         let (admin, http) = (ports(&[-2, 0]), ports(&[0]));
-        Fleet {
-            dir: dir.to_owned(),
-            namesrv: free_ports(&[0]),
-            admin,
-            http,
-            running: [const { None }; CONTAINERS],
-        }
+        Fleet { dir: dir.to_owned(), namesrv: free_ports(&[0]), admin, http, running: [const { None }; CONTAINERS] }
     }
 
     /// Starts one with these brokers.
@@ -259,7 +256,9 @@ impl Fleet {
     /// `mqcontainer bench` against all of them, until it is dropped.
     fn bench(&self, subcommand: &str, topic: &str, extra_args: &[&str]) -> Outcome<ChildProcess> {
         let mut command = mqcontainer();
-        command.args(["bench", subcommand, "--namesrv", &format!("127.0.0.1:{}", self.namesrv), "--topic", topic]).args(extra_args);
+        command
+            .args(["bench", subcommand, "--namesrv", &format!("127.0.0.1:{}", self.namesrv), "--topic", topic])
+            .args(extra_args);
         command.args(["--warmup", "0s", "--duration", "1h"]).current_dir(&self.dir);
         Ok(ChildProcess::start(&mut command, &self.dir.join(format!("{subcommand}.log")))?)
     }

@@ -15,7 +15,9 @@ fn with_a_proxy_colocated_with_brokers() {
 
 #[test]
 fn with_a_standalone_tls_proxy_and_a_java_broker() {
-    let (Some(java), Some(deployment)) = (toolchain::java(), Deployment::start(Layout::StandaloneWithJava)) else { return };
+    let (Some(java), Some(deployment)) = (toolchain::java(), Deployment::start(Layout::StandaloneWithJava)) else {
+        return;
+    };
     let scenario_names = "send.batch send.oneway consume.tags orderly.give_up retry.once admin.running_info";
     run::scenarios_through_proxy(java, &deployment.proxy(), &deployment.remoting, true, scenario_names);
 }

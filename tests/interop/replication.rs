@@ -34,8 +34,9 @@ fn run_replication_scenario(master: Implementation, slave: Implementation) {
     let namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
     let master_broker = Broker::replica("broker-a", 0, MASTER, directory.path());
     let slave_broker = Broker::replica("broker-a", 1, SLAVE, directory.path());
-    let start_broker =
-        |peer, broker: &Broker, name: &str| Server::single_broker(java, peer, &create_subdir(directory.path(), name), broker, &namesrv);
+    let start_broker = |peer, broker: &Broker, name: &str| {
+        Server::single_broker(java, peer, &create_subdir(directory.path(), name), broker, &namesrv)
+    };
 
     let master_server = start_broker(master, &master_broker, "master-1");
     let slave_server = start_broker(slave, &slave_broker, "slave-1");
@@ -94,7 +95,9 @@ fn create_subdir(directory: &Path, name: &str) -> std::path::PathBuf {
 /// Waits until the follower has all bytes of the leader.
 fn await_same_commit_log(master_broker: &Broker, slave_broker: &Broker, servers: &[&Server]) {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
-    while let Some(difference) = difference(&master_broker.store.join("commitlog"), &slave_broker.store.join("commitlog")) {
+    while let Some(difference) =
+        difference(&master_broker.store.join("commitlog"), &slave_broker.store.join("commitlog"))
+    {
         let logs = || servers.iter().map(|server| server.logs()).collect::<String>();
         assert!(Instant::now() < deadline, "{difference}\n{}", logs());
         std::thread::sleep(Duration::from_millis(200));
@@ -137,9 +140,21 @@ fn a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
         "brokerRole=SLAVE\nmappedFileSizeCommitLog=2097152\nmaxMessageSize=1048576\n",
         directory.path(),
     );
-    let master_server = Server::single_broker(java, Implementation::Java, &create_subdir(directory.path(), "master"), &master_broker, &namesrv);
+    let master_server = Server::single_broker(
+        java,
+        Implementation::Java,
+        &create_subdir(directory.path(), "master"),
+        &master_broker,
+        &namesrv,
+    );
     run::java(java, &master_server, "StoreWriter", &[&manifest, "2000", "1", "undelayed"]);
-    let slave_server = Server::single_broker(java, implementation_under_test(), &create_subdir(directory.path(), "slave"), &slave_broker, &namesrv);
+    let slave_server = Server::single_broker(
+        java,
+        implementation_under_test(),
+        &create_subdir(directory.path(), "slave"),
+        &slave_broker,
+        &namesrv,
+    );
     let logs = || master_server.logs() + &slave_server.logs();
 
     let files = |broker: &Broker| {

@@ -127,7 +127,12 @@ impl ClientProgram {
     }
 
     /// Waits until what it has printed is enough, and returns it.
-    pub fn await_output(&mut self, description: &str, servers: &[&Server], is_complete: impl Fn(&str) -> bool) -> String {
+    pub fn await_output(
+        &mut self,
+        description: &str,
+        servers: &[&Server],
+        is_complete: impl Fn(&str) -> bool,
+    ) -> String {
         loop {
             let output = self.output();
             if is_complete(&output) {

@@ -231,7 +231,13 @@ impl Server {
     }
 
     /// One broker of either implementation, registered at another server's NameServer.
-    pub fn single_broker(java: &Java, implementation: Implementation, directory: &Path, broker: &Broker, namesrv: &Server) -> Server {
+    pub fn single_broker(
+        java: &Java,
+        implementation: Implementation,
+        directory: &Path,
+        broker: &Broker,
+        namesrv: &Server,
+    ) -> Server {
         match implementation {
             Implementation::Native => Server::native(directory, vec![broker.clone()], Some(&namesrv.namesrv)),
             Implementation::Java => {

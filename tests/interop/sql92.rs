@@ -235,6 +235,11 @@ fn expressions_evaluate_as_in_java() {
         }
     }
     println!("Java's answers: {counts:?}");
-    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches[..mismatches.len().min(20)].join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} differ:\n{}",
+        mismatches.len(),
+        mismatches[..mismatches.len().min(20)].join("\n")
+    );
     assert!(count < CASES || counts.iter().all(|(_, count)| *count > 1_000), "each answer often enough: {counts:?}");
 }

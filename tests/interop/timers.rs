@@ -34,7 +34,8 @@ fn timers_survive_a_store_swap_with_java() {
     let mut server = Server::single_broker(java, Implementation::Java, &new_dir(), &master, &namesrv);
     let mut slave_server = Some(Server::single_broker(java, Implementation::Native, &new_dir(), &slave, &namesrv));
     let mut client = ClientProgram::java(java, &server, "TimerSwap", &[]);
-    for (stage, next) in [Implementation::Native, Implementation::Java, Implementation::Native].into_iter().enumerate() {
+    for (stage, next) in [Implementation::Native, Implementation::Java, Implementation::Native].into_iter().enumerate()
+    {
         client.await_step(&format!("stop {stage}"), &[&server]);
         if next == Implementation::Native {
             await_checkpoint(&promoted, &server);

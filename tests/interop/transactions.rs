@@ -23,7 +23,11 @@ fn java_clients_end_transactions_and_leave_traces() {
     let directory = tempfile::tempdir().unwrap();
     let broker =
         broker(directory.path(), "transactionCheckMax=3\ntransactionOpBatchInterval=10\ntraceTopicEnable=true");
-    run::scenarios(java, &start(java, implementation_under_test(), directory.path(), &broker), &["transaction", "trace"]);
+    run::scenarios(
+        java,
+        &start(java, implementation_under_test(), directory.path(), &broker),
+        &["transaction", "trace"],
+    );
 }
 
 #[test]
@@ -45,7 +49,10 @@ fn open_transactions_survive_a_store_swap_with_java() {
     let broker = broker(directory.path(), "transactionCheckMax=1000\ntransactionOpBatchInterval=3600000");
     let incarnations: [(Implementation, &[&str]); 3] = [
         (Implementation::Native, &["left=OfOurs", "transactions_left"]),
-        (Implementation::Java, &["broker=java", "found=OfOurs", "transactions_found", "left=OfJava", "transactions_left"]),
+        (
+            Implementation::Java,
+            &["broker=java", "found=OfOurs", "transactions_found", "left=OfJava", "transactions_left"],
+        ),
         (Implementation::Native, &["found=OfJava", "transactions_found"]),
     ];
     for (peer, scenarios) in incarnations {

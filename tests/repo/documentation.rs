@@ -112,7 +112,10 @@ fn keys_and_metrics_exist() {
     for document in documents() {
         let mut used = BTreeSet::new();
         for block in code_blocks(&document.text, "toml") {
-            collect_keys(&block.parse().unwrap_or_else(|error| panic!("{}: {error}", document.path.display())), &mut used);
+            collect_keys(
+                &block.parse().unwrap_or_else(|error| panic!("{}: {error}", document.path.display())),
+                &mut used,
+            );
         }
         // Keys of tables within tables are listed with the name of theirs: `log.file`.
         let is_listed = |key: &str| ["`", "."].iter().any(|before| known.contains(&format!("{before}{key}` |")));
@@ -144,8 +147,11 @@ const THIRD_PARTY_NAMES: [&str; 1] = ["terminationGracePeriodSeconds"];
 #[test]
 fn camel_case_names_in_prose_exist() {
     let defines_names = |file: &String| file.starts_with("src/") || file.ends_with(".script");
-    let code: String =
-        source_files().iter().filter(|file| defines_names(file)).map(|file| fs::read_to_string(file).unwrap()).collect();
+    let code: String = source_files()
+        .iter()
+        .filter(|file| defines_names(file))
+        .map(|file| fs::read_to_string(file).unwrap())
+        .collect();
     let is_word_char = |ch: char| ch.is_ascii_alphanumeric() || ch == '_';
     let mut known: BTreeSet<&str> = code.split(|ch| !is_word_char(ch)).collect();
     let config_keys = config::document() + &config::ignored_keys();
@@ -261,7 +267,9 @@ impl CommandChecker {
             .or_else(|| filter.filter(|filter| !self.has_test(after("--test").unwrap_or_default(), filter)))
             .or_else(|| variables.iter().find(|variable| !is_read(variable)).copied())
             .map(|name| format!("no {name}"))
-            .or_else(|| runs_mqcontainer().then(|| mqcontainer_error(words.split(|word| *word == "--").next_back()?)).flatten())
+            .or_else(|| {
+                runs_mqcontainer().then(|| mqcontainer_error(words.split(|word| *word == "--").next_back()?)).flatten()
+            })
     }
 }
 
@@ -279,7 +287,8 @@ fn commands_exist() {
     let mut errors = Vec::new();
     for document in documents() {
         let console_lines = code_blocks(&document.text, "console").into_iter().flat_map(str::lines);
-        let commands = console_lines.filter_map(|line| line.trim_start().strip_prefix("$ ")).chain(code_spans(&document.text));
+        let commands =
+            console_lines.filter_map(|line| line.trim_start().strip_prefix("$ ")).chain(code_spans(&document.text));
         let reasons = commands.filter_map(|command| checker.command_error(command));
         errors.extend(reasons.map(|reason| format!("{}: {reason}", document.path.display())));
     }

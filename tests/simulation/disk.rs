@@ -18,7 +18,7 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use mqcontainer::env::{DeviceId, Disk, DiskSpace, DirEntry, File, Inodes, LockGuard, OpenMode, Volume};
+use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 use mqcontainer::protocol::record::RecordHeader;
 
 const SECTOR: usize = 512;
@@ -343,9 +343,7 @@ impl SimDisk {
 
 /// What lies in a folder and in those in it: a row, because names are sorted by their parts.
 fn entries_under<'a>(names: &'a BTreeMap<PathBuf, u64>, dir: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a u64)> {
-    names
-        .range::<Path, _>((Bound::Included(dir), Bound::Unbounded))
-        .take_while(move |(name, _)| name.starts_with(dir))
+    names.range::<Path, _>((Bound::Included(dir), Bound::Unbounded)).take_while(move |(name, _)| name.starts_with(dir))
 }
 
 /// The same as `resize`, which without optimization takes a while for each byte.
@@ -574,11 +572,12 @@ impl Disk for SimDisk {
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.lock_state();
         let file_name = |child: &Path| child.file_name().unwrap().to_str().unwrap().to_owned();
-        let files = entries_under(&state.names, path).filter(|(name, _)| name.parent() == Some(path)).map(|(name, inode)| {
-            let inode = &state.inodes[inode];
-            let len = inode.current.len() as u64;
-            DirEntry { name: file_name(name), is_dir: false, len, modified_millis: inode.modified_millis }
-        });
+        let files =
+            entries_under(&state.names, path).filter(|(name, _)| name.parent() == Some(path)).map(|(name, inode)| {
+                let inode = &state.inodes[inode];
+                let len = inode.current.len() as u64;
+                DirEntry { name: file_name(name), is_dir: false, len, modified_millis: inode.modified_millis }
+            });
         let dirs = state.dirs.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
         let dirs = dirs.take_while(|name| name.starts_with(path)).filter(|name| name.parent() == Some(path));
         let dirs = dirs.map(|name| DirEntry { name: file_name(name), is_dir: true, len: 0, modified_millis: 0 });
@@ -627,8 +626,9 @@ impl Disk for SimDisk {
         for name in &gone {
             durable_names.remove(name);
         }
-        durable_names
-            .extend(entries_under(names, path).filter(|(name, _)| is_child(name)).map(|(name, inode)| (name.clone(), *inode)));
+        durable_names.extend(
+            entries_under(names, path).filter(|(name, _)| is_child(name)).map(|(name, inode)| (name.clone(), *inode)),
+        );
         Ok(())
     }
 
@@ -670,7 +670,11 @@ impl Disk for SimDisk {
         if !state.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(Box::new(SimLock { state: Arc::downgrade(&self.state), incarnation: state.incarnation, path: path.to_owned() }))
+        Ok(Box::new(SimLock {
+            state: Arc::downgrade(&self.state),
+            incarnation: state.incarnation,
+            path: path.to_owned(),
+        }))
     }
 }
 

@@ -4,9 +4,9 @@
 #![allow(dead_code, reason = "no target needs all of it")]
 #![allow(clippy::disallowed_methods, reason = "tests stand outside of the program")]
 
-pub mod chance;
 pub mod ports;
 pub mod process;
+pub mod rng;
 pub mod store;
 pub mod tls;
 
@@ -103,7 +103,11 @@ impl Running {
     }
 
     /// The same without waiting for the brokers.
-    pub async fn start_without_waiting(dir: TempDir, brokers: &str, customize_env: impl FnOnce(Env) -> Env) -> Outcome<Running> {
+    pub async fn start_without_waiting(
+        dir: TempDir,
+        brokers: &str,
+        customize_env: impl FnOnce(Env) -> Env,
+    ) -> Outcome<Running> {
         let (admin, namesrv) = (free_port(), free_port());
         let text = configuration(dir.path(), admin, namesrv, brokers);
         Running::from_text(dir, &text, (admin, namesrv), customize_env).await

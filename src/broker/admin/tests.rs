@@ -2,7 +2,7 @@
 
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::action::Action;
-use crate::broker::metadata::creation_latency::{CreationKind, CreationHistogram};
+use crate::broker::metadata::creation_latency::{CreationHistogram, CreationKind};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::testing::{Bench, START, command, shown, topic_fields};
 use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
@@ -404,7 +404,9 @@ fn status_request_targets(bench: &mut Bench, group: &str, client: &str) -> Resul
     if let Some(response) = bench.answer(id) {
         return if response.code == 0 { Ok(Vec::new()) } else { Err(response.remark.unwrap()) };
     }
-    let [Action::CallClients { clients, command, then }] = bench.outside.as_slice() else { panic!("{:?}", bench.outside) };
+    let [Action::CallClients { clients, command, then }] = bench.outside.as_slice() else {
+        panic!("{:?}", bench.outside)
+    };
     assert_eq!((command.code, *then), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
     let header = (command.ext.get("topic"), command.ext.get("group"), command.ext.get("clientAddr"));
     assert_eq!(header, (Some("t"), Some(group), None));
@@ -426,7 +428,11 @@ fn consumer_status_is_collected_from_group_members() {
     let client_response = |client: &str, code: i32, body: &str| {
         (client.into(), Command { code, body: body.to_owned().into_bytes().into(), ..Command::default() })
     };
-    let all = vec![client_response("client-1", 0, body), client_response("client-2", 1, body), client_response("client-3", 0, "?")];
+    let all = vec![
+        client_response("client-1", 0, body),
+        client_response("client-2", 1, body),
+        client_response("client-3", 0, "?"),
+    ];
     let expected =
         r#"{"consumerTable":{"client-1":{{"brokerName":"b","queueId":1,"topic":"t"}:7}},"messageQueueTable":{}}"#;
     assert_eq!(shown(&merge_consumer_status(all)), (0, String::new(), expected.to_owned()));
@@ -502,7 +508,10 @@ fn offsets_are_reset_on_the_broker_side() {
         body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "-1", "-1", &time)),
         reset_body(&[(0, 1), (1, 0)])
     );
-    assert_eq!(body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")), reset_body(&[(0, 4)]));
+    assert_eq!(
+        body(&mut bench, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")),
+        reset_body(&[(0, 4)])
+    );
 }
 
 #[test]

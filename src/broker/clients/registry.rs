@@ -246,7 +246,8 @@ impl Consumers {
     /// The groups behind `name`, in order: those with members and those that had some.
     pub fn last_known_after(&self, name: Option<&Arc<str>>) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         let later = (name.map_or(Unbounded, Excluded), Unbounded);
-        let (mut online, mut offline) = (self.groups.range::<Arc<str>, _>(later), self.offline.range::<Arc<str>, _>(later));
+        let (mut online, mut offline) =
+            (self.groups.range::<Arc<str>, _>(later), self.offline.range::<Arc<str>, _>(later));
         let (mut next_online, mut next_offline) = (online.next(), offline.next());
         std::iter::from_fn(move || match (next_online, next_offline) {
             (Some((name, _)), Some((other, _))) if name > other => std::mem::replace(&mut next_offline, offline.next()),
@@ -265,7 +266,10 @@ impl Consumers {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
 
-    fn remove_members(&mut self, mut should_remove: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool) -> ChangedGroups {
+    fn remove_members(
+        &mut self,
+        mut should_remove: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool,
+    ) -> ChangedGroups {
         let mut shrunk = Vec::new();
         let free_slots = GROUPS_MAX.saturating_sub(self.offline.len());
         let emptied = self.groups.extract_if(.., |name, group| {

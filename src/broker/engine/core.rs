@@ -35,7 +35,9 @@ use crate::broker::ha::acting_master::handler::{advance_pre_online, on_member_gr
 use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::dledger::deferred_queries::DeferredQueries;
 use crate::broker::ha::dledger::handler::deferred_offset_queries::deferred_queries_deadline;
-use crate::broker::ha::dledger::handler::metadata::{recreate_topic, is_recreating_topics, reopen_deleted_topics, append_metadata_changes};
+use crate::broker::ha::dledger::handler::metadata::{
+    append_metadata_changes, is_recreating_topics, recreate_topic, reopen_deleted_topics,
+};
 use crate::broker::ha::dledger::handler::offsets::retry_offsets_append;
 use crate::broker::ha::replication::catch_up::CatchUp;
 use crate::broker::ha::replication::handler::new_divergence_detector;
@@ -60,12 +62,12 @@ use crate::broker::pull::handler::{on_empty_pull, read_again};
 use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
 use crate::broker::responses::waiters::DurabilityWaiters;
-use crate::broker::responses::{ResponseGate, GatedResponse, PendingResponses};
+use crate::broker::responses::{GatedResponse, PendingResponses, ResponseGate};
 use crate::broker::retry::handler::send_back::{on_send_back_record, warn_dead_letter_failed};
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
-use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_timer_appended, on_checkpoint_response};
+use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response, on_timer_appended};
 use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::handler::reply::on_reply_pushed;
 use crate::broker::send::unique_ids::UniqueIds;
@@ -219,15 +221,9 @@ impl Core {
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
             Event::PullCompleted(pulled) => self.on_pulled(&pulled),
             Event::Pop(scanned) => pop::handler::scanned(self, scanned, actions),
-            Event::PullEmpty { pull, read } => on_empty_pull(
-                &mut self.consumption,
-                &self.ha,
-                &mut self.stats,
-                &self.turn,
-                pull,
-                &read,
-                actions,
-            ),
+            Event::PullEmpty { pull, read } => {
+                on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
+            }
             Event::RecordRead { then, record } => self.on_record_read(then, record, actions),
             Event::TransactionsRead(found) => transactions::handler::on_read_done(self, *found, actions),
             Event::RecallLookedUp { recall, status: fate } => recall::on_lookup_done(self, recall, fate, actions),
@@ -253,22 +249,27 @@ impl Core {
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, actions),
             Event::MasterStatus(original) => self.ha.on_upstream_status(original),
-            Event::MembersUpdated(members) => on_member_group(
-                &mut self.consumption,
+            Event::MembersUpdated(members) => {
+                on_member_group(&mut self.consumption, &mut self.schedule, &mut self.ha, &self.turn, members, actions)
+            }
+            Event::CallCompleted { then, response } => self.on_call_completed(now, then, response, actions),
+            Event::Escaped { then, result } => on_escaped(
+                &mut self.transactions,
                 &mut self.schedule,
-                &mut self.ha,
+                &mut self.stats,
                 &self.turn,
-                members,
+                then,
+                result,
                 actions,
             ),
-            Event::CallCompleted { then, response } => self.on_call_completed(now, then, response, actions),
-            Event::Escaped { then, result } => {
-                on_escaped(&mut self.transactions, &mut self.schedule, &mut self.stats, &self.turn, then, result, actions)
-            }
             Event::Stopping => self.on_stopping(now, actions),
         }
         append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
-        record_creation_latency(&mut self.metadata.creation_latency, self.turn.time.steady, &actions[first_new_action..]);
+        record_creation_latency(
+            &mut self.metadata.creation_latency,
+            self.turn.time.steady,
+            &actions[first_new_action..],
+        );
     }
 
     /// The result of an append; `took` is how long the write of its batch lasted.
@@ -287,9 +288,13 @@ impl Core {
             _ => self.ha.check_still_leader(&self.turn, result),
         };
         match then {
-            AfterAppend::TermMarker { term } if self.ha.replica().is_some() => self.on_epoch_marker_appended(term, actions),
+            AfterAppend::TermMarker { term } if self.ha.replica().is_some() => {
+                self.on_epoch_marker_appended(term, actions)
+            }
             AfterAppend::TermMarker { term } => self.on_term_marker_appended(now, term, result, actions),
-            AfterAppend::MetadataChange { sequence: number, responses } => self.on_metadata_change_appended(now, number, responses, result, actions),
+            AfterAppend::MetadataChange { sequence: number, responses } => {
+                self.on_metadata_change_appended(now, number, responses, result, actions)
+            }
             AfterAppend::Pop(written) => pop::handler::on_appended(self, written, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.turn, result),
             AfterAppend::Offsets { table } => {
@@ -330,7 +335,9 @@ impl Core {
                     self.respond(to, response, actions);
                 }
             }
-            AfterAppend::Recall { recall, durability: goal } => recall::on_appended(self, &recall, goal, result, actions),
+            AfterAppend::Recall { recall, durability: goal } => {
+                recall::on_appended(self, &recall, goal, result, actions)
+            }
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
                     self.stats.record_put_latency(elapsed);
@@ -483,13 +490,23 @@ impl Core {
     }
 
     /// Another member has answered.
-    fn on_call_completed(&mut self, now: Millis, then: AfterCall, response: Result<Command, String>, actions: &mut Vec<Action>) {
+    fn on_call_completed(
+        &mut self,
+        now: Millis,
+        then: AfterCall,
+        response: Result<Command, String>,
+        actions: &mut Vec<Action>,
+    ) {
         match then {
             AfterCall::PreOnline { request: question } => self.on_pre_online_response(now, question, response, actions),
-            AfterCall::Lock { to } => lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions),
+            AfterCall::Lock { to } => {
+                lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions)
+            }
             AfterCall::QueueEnds => self.ha.queue_ends.on_response(&self.turn, response, actions),
             AfterCall::ControllerMode(question) => self.on_replica_response((question, response), actions),
-            AfterCall::TimerProgress => response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response)),
+            AfterCall::TimerProgress => {
+                response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
+            }
             AfterCall::Ignore => {}
         }
     }

@@ -229,7 +229,8 @@ impl Machine {
             Input::Event(event) => self.core.handle(now, event, actions),
             Input::Replication(incoming @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
                 let (core, store) = (&mut self.core, &mut self.store);
-                let (done, _) = host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
+                let (done, _) =
+                    host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
                 if let Err(rejected_frames) = done {
                     self.rejected_frames += 1;
                     if let ReplicationError::Fatal(reason) = rejected_frames {
@@ -311,9 +312,13 @@ impl Machine {
             let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare));
             for action in current.drain(..) {
                 match action {
-                    Action::Append { messages, then } => self.scratch.batch.push(PendingAppend::Messages(messages, then)),
+                    Action::Append { messages, then } => {
+                        self.scratch.batch.push(PendingAppend::Messages(messages, then))
+                    }
                     Action::AppendFastPath(send) => self.scratch.batch.push(PendingAppend::FastPath(send)),
-                    Action::RespondLazily { to, lazy_response: response } => host.respond_lazily(&self.core, to, response),
+                    Action::RespondLazily { to, lazy_response: response } => {
+                        host.respond_lazily(&self.core, to, response)
+                    }
                     // What was sent to a topic before its deletion goes with it.
                     Action::DeleteTopic { .. } if !self.scratch.batch.is_empty() => {
                         self.append(now, actions, host);
@@ -418,7 +423,8 @@ impl Machine {
             Action::Fail { reason } => self.failure = Some(reason),
             Action::Persist { file, content } => {
                 // Whoever has deleted a topic is answered when this is on disk: then a crash must not bring its messages back.
-                let pre_persist = (file == ConfigFile::Topics).then(|| Box::new(self.store.persist_deletions()) as PrePersistHook);
+                let pre_persist =
+                    (file == ConfigFile::Topics).then(|| Box::new(self.store.persist_deletions()) as PrePersistHook);
                 host.persist(file, content, pre_persist);
             }
             Action::Reply { to, response } if self.core.pop.expects_admin_response(to) => {

@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 
 use crate::remoting::ConnectionId;
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 use super::event::Event;
 

@@ -5,7 +5,7 @@
 
 use crate::protocol::record::RecordView;
 use crate::protocol::sql92::Filter;
-use crate::store::{ReadMode, ReadError};
+use crate::store::{ReadError, ReadMode};
 
 /// The work of one read, in the units of [`crate::protocol::sql92::Evaluation::cost`].
 const READ_COST_MAX: usize = 500_000;

@@ -17,7 +17,7 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::RETRY_PREFIX;
-use crate::store::{ReadBatch, GetStatus, ReadResult};
+use crate::store::{GetStatus, ReadBatch, ReadResult};
 
 const ATTRIBUTE_PREFIX: &str = "discarded:";
 const ANY: &str = "*";
@@ -125,7 +125,9 @@ impl RetryFilter {
     /// For the group that the retry topic is named after.
     #[must_use]
     pub fn for_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
-        let discards = Discard::from_attributes(attributes).filter(|discard| matches!(discard.owner, RetryOwner::Pull(_))).collect();
+        let discards = Discard::from_attributes(attributes)
+            .filter(|discard| matches!(discard.owner, RetryOwner::Pull(_)))
+            .collect();
         RetryFilter { topic: Arc::clone(topic), pop_group: None, has_pull_group: true, discards }
     }
 
@@ -191,7 +193,11 @@ impl RetryFilter {
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// What a group receives of `pair.topic`; none unless that is one of its retry topics.
-pub(crate) fn retry_filter_for(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
+pub(crate) fn retry_filter_for(
+    catalogue: &Catalogue,
+    offsets: &ConsumerOffsets,
+    pair: &TopicGroup,
+) -> Option<Arc<RetryFilter>> {
     let TopicGroup { topic, group } = pair;
     let pull_group = topic.strip_prefix(RETRY_PREFIX)?;
     let no_attributes = Default::default();

@@ -16,7 +16,7 @@ use crate::protocol::filter::is_tag_type;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sql92::{Filter, SyntaxError};
-use crate::store::{ReadBatch, GetStatus, ReadMode, ReadResult, ReadError, ReadRequest, View};
+use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, ReadResult, View};
 
 use super::budget::FilterBudget;
 use crate::broker::error::Error;
@@ -92,7 +92,8 @@ impl SqlSearch {
                 topic,
                 queue,
                 from,
-                max_messages: (max_matches - lengths.len()).min(usize::try_from(messages_max - (from - start)).unwrap_or(1)),
+                max_messages: (max_matches - lengths.len())
+                    .min(usize::try_from(messages_max - (from - start)).unwrap_or(1)),
                 max_bytes: READ_BYTES_TARGET,
                 filter: None,
             };

@@ -8,7 +8,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView, records};
 use crate::protocol::sql92::Filter;
-use crate::store::{ReadMode, ReadError};
+use crate::store::{ReadError, ReadMode};
 
 const TERMS: usize = 3_000;
 const BACKLOG: usize = 200;
@@ -120,7 +120,8 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
     for code in [PULL_MESSAGE, POP_MESSAGE] {
         let mut bench = broker();
         // An invalid expression is never cached, and is answered in the turn that parses it.
-        let invalid: Vec<_> = (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
+        let invalid: Vec<_> =
+            (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
         bench.send_together(&invalid, true);
         assert_eq!(bench.yields, REQUESTS);
         assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);

@@ -1,6 +1,6 @@
 //! Where a slave finds its master.
 
-use crate::replication::following::LeaderEndpoint;
+use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// Addresses of the master of a broker's name, as far as known; both stay when the master goes.

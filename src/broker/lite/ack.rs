@@ -19,7 +19,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::pop::{Handle, ORDERED_REVIVE_QUEUE};
-use crate::store::{LITE_QUEUE, ReadMode, ReadError, View};
+use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
 /// Which handles from before a restart or a failover still count. Their leases are gone, so an ack counts only if
 /// nothing can have ended its delivery.
@@ -111,7 +111,9 @@ impl Lite {
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let Delivery { pair, offset, pop_time } = &delivery;
         if self.leases.get(pair).is_some() {
-            self.change_lease(context, pair, None, |lease| lease.unacked.retain(|message| !message.matches_handle(*offset, *pop_time)));
+            self.change_lease(context, pair, None, |lease| {
+                lease.unacked.retain(|message| !message.matches_handle(*offset, *pop_time))
+            });
             return Ok(Some(ok()));
         }
         let is_done = context.offsets.committed(pair, LITE_QUEUE).is_some_and(|committed| *offset < committed);
@@ -151,18 +153,26 @@ impl Lite {
         context.effects.push(LiteEffect::Reply { to, response });
     }
 
-    pub(super) fn change_invisible_time(&mut self, context: &mut LiteContext<'_>, command: &Command) -> Result<Command, Error> {
+    pub(super) fn change_invisible_time(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        command: &Command,
+    ) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let group = LiteGroup::bound_to(context.catalogue, header.consumer_group, header.topic)?;
         let Delivery { pair, offset, pop_time } =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
-        let message = self.leases.get(&pair).and_then(|lease| lease.unacked.iter().find(|message| message.matches_handle(offset, pop_time)));
+        let message = self
+            .leases
+            .get(&pair)
+            .and_then(|lease| lease.unacked.iter().find(|message| message.matches_handle(offset, pop_time)));
         let newest = message.ok_or_else(stale_handle_error)?.last_pop_time;
         if ExactHandle::decode(&command.ext)?.exact_handle && pop_time != newest {
             return Err(Error::NoMessage { reason: "the message has a newer handle".to_owned() });
         }
         let now = context.turn.time;
-        let (visible_at, new_pop_time) = (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest, now.wall));
+        let (visible_at, new_pop_time) =
+            (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest, now.wall));
         self.change_lease(context, &pair, None, |lease| {
             let Some(message) = lease.unacked.iter_mut().find(|message| message.offset == offset) else { return };
             (message.visible_at, message.last_pop_time) = (visible_at, new_pop_time);

@@ -19,7 +19,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lite::LiteInfoRequest;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::lite;
-use crate::store::{LITE_QUEUE, ReadMode, ReadError, View};
+use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
 /// Names in one list of an answer.
 const LISTED_MAX: usize = 10_000;
@@ -71,7 +71,8 @@ impl Lite {
         let parents = || context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
         let ttl_minutes: BTreeMap<&str, i64> =
             parents().map(|(name, config)| (&**name, attributes::expiration_minutes(config))).collect();
-        let groups: BTreeMap<&str, Vec<&str>> = parents().map(|(name, _)| (&**name, groups_of(context, name))).collect();
+        let groups: BTreeMap<&str, Vec<&str>> =
+            parents().map(|(name, _)| (&**name, groups_of(context, name))).collect();
         json!({
             "storeType": "default",
             "maxLmqNum": context.turn.config.lite.topics_max,
@@ -99,7 +100,11 @@ impl Lite {
         Ok(body)
     }
 
-    fn lite_topic_info(&self, context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<(Value, PendingLookup), Error> {
+    fn lite_topic_info(
+        &self,
+        context: &LiteContext<'_>,
+        header: &LiteInfoRequest<'_>,
+    ) -> Result<(Value, PendingLookup), Error> {
         let queue = attributes::queue(attributes::parent_topic(context.catalogue, header.topic)?.0, header.lite_topic)?;
         let consumers = self.subscriptions.consumers_of(&queue, None);
         let subscribers: Value = consumers
@@ -125,7 +130,10 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
     let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LITE_QUEUE);
     let lookup = if header.lite_topic.is_empty() {
         let queues = context.turn.view.lite_queues(Some(parent)).into_iter();
-        PendingLookup::GroupLag(queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect(), list_limit(header))
+        PendingLookup::GroupLag(
+            queues.filter_map(|queue| consumer_offset(&queue).map(|offset| (queue, offset))).collect(),
+            list_limit(header),
+        )
     } else {
         let queue = attributes::queue(parent, header.lite_topic)?;
         let offset = consumer_offset(&queue).unwrap_or_default();
@@ -136,7 +144,8 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
 
 fn parent_of<'p>(context: &LiteContext<'p>, group: &str) -> Result<&'p str, Error> {
     let reason = || format!("group {group} consumes no lite topics: it has no attribute lite.bind.topic");
-    attributes::bound_topic(context.catalogue.group(group)?.1).ok_or_else(|| Error::InvalidParameter { reason: reason() })
+    attributes::bound_topic(context.catalogue.group(group)?.1)
+        .ok_or_else(|| Error::InvalidParameter { reason: reason() })
 }
 
 fn groups_of<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {

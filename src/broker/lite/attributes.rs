@@ -24,7 +24,10 @@ pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
 }
 
 /// A topic that has lite topics.
-pub(super) fn parent_topic<'c>(catalogue: &'c Catalogue, topic: &str) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
+pub(super) fn parent_topic<'c>(
+    catalogue: &'c Catalogue,
+    topic: &str,
+) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
     let (name, config) = catalogue.topic(topic)?;
     let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
     if is_parent(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
@@ -77,7 +80,11 @@ pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 }
 
 /// Names the queue of its lite topic in the properties of a message for `topic`; the store does the rest.
-pub(in crate::broker) fn set_dispatch_queue(turn: &Turn, topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
+pub(in crate::broker) fn set_dispatch_queue(
+    turn: &Turn,
+    topic: &TopicConfig,
+    properties: &mut String,
+) -> Result<(), Error> {
     if !is_parent(topic) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use super::{Lite, LiteContext, ReadOutcome, attributes, journal};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
-use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadMode, ReadError, View};
+use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode, View};
 
 /// Queues that one sweep deletes.
 const EXPIRED_MAX: usize = 1_000;

@@ -27,7 +27,9 @@ use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use crate::store::{Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, ReadMode, ReadError, ScanLimit, View};
+use crate::store::{
+    Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
+};
 
 /// The longest body of a record.
 const RECORD_BYTES_MAX: usize = 32 << 10;
@@ -195,7 +197,9 @@ impl Lite {
         if journal.next_deadline().is_none_or(|at| context.turn.time.steady < at) {
             return;
         }
-        if !journal.has_dispatched_inherited(view) && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS)) {
+        if !journal.has_dispatched_inherited(view)
+            && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS))
+        {
             journal.replay = ReplayState::Waiting;
             return;
         }

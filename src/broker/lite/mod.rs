@@ -81,7 +81,8 @@ impl Lite {
     /// What a group holds of a lite topic.
     pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(pair)?;
-        let in_flight = InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
+        let in_flight =
+            InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
         Some([(LITE_QUEUE, in_flight)].into())
     }
 
@@ -114,7 +115,9 @@ impl Lite {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
         self.polls.release(context, |_, poll| is_selected(poll.connection));
         for request in self.deferred.extract_if(.., |request| is_selected(request.connection)) {
-            context.effects.push(LiteEffect::Reply { to: request.to, response: not_serving_error(context.turn).to_response() });
+            context
+                .effects
+                .push(LiteEffect::Reply { to: request.to, response: not_serving_error(context.turn).to_response() });
         }
     }
 
@@ -123,7 +126,8 @@ impl Lite {
         let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
         self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > limit);
         let abandoned = self.leases.pairs().filter(|pair| {
-            !self.leases.is_blocked(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+            !self.leases.is_blocked(pair, now)
+                && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
         });
         for pair in abandoned.cloned().collect::<Vec<_>>() {
             self.leases.revoke(&pair);

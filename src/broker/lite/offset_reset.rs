@@ -14,7 +14,7 @@ use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::lite;
-use crate::store::{LITE_QUEUE, ReadMode, ReadError, View};
+use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
 /// Values of [`OffsetKind::Policy`]; any other goes on where the group is.
 const FROM_FIRST: i64 = 1;
@@ -69,7 +69,13 @@ impl Scan for ResetScan {
 
 impl Lite {
     /// Moves a group as a subscription asks. A time was looked up before, and is among the `positions`.
-    pub(super) fn seek(&mut self, context: &mut LiteContext<'_>, pair: TopicGroup, option: OffsetOption, resolved: &ResolvedOffsets) {
+    pub(super) fn seek(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        pair: TopicGroup,
+        option: OffsetOption,
+        resolved: &ResolvedOffsets,
+    ) {
         let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
         let current = context.offsets.committed(&pair, LITE_QUEUE);
         let target = match (option.kind, option.value) {
@@ -78,7 +84,9 @@ impl Lite {
             (OffsetKind::Policy, _) => None,
             (OffsetKind::Offset, offset) => Some(QueueOffset(offset)),
             (OffsetKind::TailN, count) => Some(QueueOffset(current.unwrap_or(range.max).0.saturating_sub(count))),
-            (OffsetKind::Timestamp, _) => resolved.get(&pair.topic).and_then(|resolved| resolved.offset_if_current(context, &pair.topic)),
+            (OffsetKind::Timestamp, _) => {
+                resolved.get(&pair.topic).and_then(|resolved| resolved.offset_if_current(context, &pair.topic))
+            }
         };
         if let Some(target) = target {
             self.move_to(context, &pair, target);
@@ -87,7 +95,12 @@ impl Lite {
 
     /// Moves the group in the lite topics. The parent's own queues follow, and that reset answers once the offsets
     /// are on disk.
-    pub(super) fn reset(&mut self, context: &mut LiteContext<'_>, search: OffsetSearch, resolved: ResolvedOffsets) -> Result<(), Error> {
+    pub(super) fn reset(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        search: OffsetSearch,
+        resolved: ResolvedOffsets,
+    ) -> Result<(), Error> {
         context.catalogue.group(&search.group)?;
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&search.group) };
         let new = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
@@ -104,9 +117,18 @@ impl Lite {
     }
 
     /// Gives a group the offsets of another one, in the lite topics of one parent or of all.
-    pub(super) fn clone_offsets(&mut self, context: &mut LiteContext<'_>, parent: Option<&str>, from: &str, to: &Arc<str>) {
-        let is_selected = |queue: &str| lite::split(queue).is_some_and(|(queue_parent, _)| parent.is_none_or(|parent| parent == queue_parent));
-        let queues: Vec<Arc<str>> = context.offsets.topics_of(from).filter(|queue| is_selected(queue)).cloned().collect();
+    pub(super) fn clone_offsets(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        parent: Option<&str>,
+        from: &str,
+        to: &Arc<str>,
+    ) {
+        let is_selected = |queue: &str| {
+            lite::split(queue).is_some_and(|(queue_parent, _)| parent.is_none_or(|parent| parent == queue_parent))
+        };
+        let queues: Vec<Arc<str>> =
+            context.offsets.topics_of(from).filter(|queue| is_selected(queue)).cloned().collect();
         for topic in queues {
             if let Some(offset) = context.offsets.get(&topic, from, LITE_QUEUE) {
                 self.move_to(context, &TopicGroup { topic, group: Arc::clone(to) }, offset);

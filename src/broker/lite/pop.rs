@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::LiteEffect;
 use super::inflight::{InFlightMessage, QueueLease};
 use super::ready_queues::WildcardListing;
-use super::subscriptions::{PollAttempt, LiteConsumer};
+use super::subscriptions::{LiteConsumer, PollAttempt};
 use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
@@ -20,7 +20,7 @@ use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::pop::ORDERED_REVIVE_QUEUE;
 use crate::remoting::ConnectionId;
-use crate::store::{LITE_QUEUE, ReadMode, ReadError, QueueScan, ScanLimit, View};
+use crate::store::{LITE_QUEUE, QueueScan, ReadError, ReadMode, ScanLimit, View};
 
 /// An answer ends with the message that reaches so many bytes.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -90,7 +90,11 @@ impl SuspendedPolls {
     }
 
     /// Answers the polls that `ends` picks.
-    pub(super) fn release(&mut self, context: &mut LiteContext<'_>, should_release: impl Fn(&LiteConsumer, &LitePoll) -> bool) {
+    pub(super) fn release(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        should_release: impl Fn(&LiteConsumer, &LitePoll) -> bool,
+    ) {
         for (_, poll) in self.waiting.extract_if(.., |(consumer, _), poll| should_release(consumer, poll)) {
             self.by_deadline.remove(&(poll.deadline, poll.to));
             respond_empty(context, &poll);
@@ -190,12 +194,19 @@ impl Lite {
     }
 
     pub(super) fn poll_grace_millis(&self) -> i64 {
-        let is_up_to_date = self.journal.is_replayed() && self.running_listings == 0 && self.subscriptions.woken_consumers.is_empty();
+        let is_up_to_date =
+            self.journal.is_replayed() && self.running_listings == 0 && self.subscriptions.woken_consumers.is_empty();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 
     /// Leases messages to a poll, until it is full or the count of examined queues reaches `stop`.
-    fn lease_messages(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll, examined_limit: usize) -> LeasedRead {
+    fn lease_messages(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        consumer: LiteConsumer,
+        poll: LitePoll,
+        examined_limit: usize,
+    ) -> LeasedRead {
         let (now, mut capacity, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
         let pop_time = self.leases.clock.read(now.wall);
         let Some(hints) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
@@ -207,7 +218,9 @@ impl Lite {
         {
             self.examined_queues += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
-            let Some((from, end)) = unconsumed_range(context, &pair).filter(|_| !self.leases.is_blocked(&pair, now.steady)) else {
+            let Some((from, end)) =
+                unconsumed_range(context, &pair).filter(|_| !self.leases.is_blocked(&pair, now.steady))
+            else {
                 continue;
             };
             if *lite::topic_of(&pair.topic) != *poll.topic || !commit_start_offset(context, &pair, from) {
@@ -229,7 +242,8 @@ impl Lite {
             };
             let held: Vec<InFlightMessage> = (from.0..end.0).take(capacity).map(QueueOffset).map(hold).collect();
             let (count, end) = (held.len(), held.last().map_or(from, |last| last.offset + 1));
-            self.leases.insert(&pair, QueueLease { unacked: held, end, poll: poll.to, client: Arc::clone(&consumer.client) });
+            self.leases
+                .insert(&pair, QueueLease { unacked: held, end, poll: poll.to, client: Arc::clone(&consumer.client) });
             capacity -= count;
             queues.push((pair, from, count));
         }
@@ -304,7 +318,13 @@ impl Lite {
         let before = lease.consumer_offset();
         change(&mut lease);
         if lease.consumer_offset() != before {
-            context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, lease.consumer_offset());
+            context.offsets.commit(
+                context.turn.time.wall,
+                &pair.topic,
+                &pair.group,
+                LITE_QUEUE,
+                lease.consumer_offset(),
+            );
         }
         if lease.unacked.is_empty() {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));

@@ -9,7 +9,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::lite;
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueues {

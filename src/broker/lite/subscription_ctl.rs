@@ -7,8 +7,8 @@ use super::attributes;
 use super::attributes::LiteGroup;
 use super::evictions::LITE_EVICTIONS;
 use super::offset_reset;
-use super::offset_reset::{ResolvedOffsets, RESET_TO_FIRST};
-use super::subscriptions::{LiteConsumer, SubscriptionOrigin, Queues};
+use super::offset_reset::{RESET_TO_FIRST, ResolvedOffsets};
+use super::subscriptions::{LiteConsumer, Queues, SubscriptionOrigin};
 use super::{Lite, LiteContext, ReadOutcome, journal};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok};
@@ -22,7 +22,7 @@ use crate::protocol::headers::lite::UnsubscribeLite;
 use crate::protocol::ids::Millis;
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 /// Bytes of a client's id.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
@@ -73,7 +73,12 @@ impl Lite {
         }
         let none = ResolvedOffsets::new();
         let outcome = request.changes.iter().enumerate().try_for_each(|(index, change)| {
-            self.change_subscription(context, request.connection, change, request.start_offsets.get(index).unwrap_or(&none))
+            self.change_subscription(
+                context,
+                request.connection,
+                change,
+                request.start_offsets.get(index).unwrap_or(&none),
+            )
         });
         journal::write(context, LITE_EVICTIONS, self.evictions.take_pending_lines());
         let response = outcome.map_or_else(|error| error.to_response(), |()| ok());
@@ -112,7 +117,11 @@ impl Lite {
             return Err(Error::LiteSubscriptionIllegal { why: "the group has consumeEnable=false" });
         }
         self.subscriptions.record_contact(&consumer, connection, context.turn.time);
-        let origin = if change.action == LiteAction::CompleteAdd { SubscriptionOrigin::CompleteAdd } else { SubscriptionOrigin::PartialAdd };
+        let origin = if change.action == LiteAction::CompleteAdd {
+            SubscriptionOrigin::CompleteAdd
+        } else {
+            SubscriptionOrigin::PartialAdd
+        };
         if origin == SubscriptionOrigin::CompleteAdd {
             for queue in self.subscriptions.queues_of(&consumer).iter().filter(|queue| !queues.contains(*queue)) {
                 self.subscriptions.remove(&consumer, queue);
@@ -147,12 +156,21 @@ impl Lite {
     /// Whether a name in a client's list gives it a lite topic of an exclusive group. An evicted client is told again.
     /// Some libraries subscribe by their list alone, so a list may take over from another list, but never from a
     /// request, which is known to be recent.
-    fn admit_from_list(&self, context: &mut LiteContext<'_>, to: ConnectionId, consumer: &LiteConsumer, queue: &Arc<str>) -> bool {
+    fn admit_from_list(
+        &self,
+        context: &mut LiteContext<'_>,
+        to: ConnectionId,
+        consumer: &LiteConsumer,
+        queue: &Arc<str>,
+    ) -> bool {
         if self.evictions.contains(consumer, queue) {
             context.effects.extend(eviction_notice(to, consumer, queue));
             return false;
         }
-        self.subscriptions.direct_subscribers(queue, Some(&consumer.group)).iter().all(|(_, origin)| *origin == SubscriptionOrigin::CompleteAdd)
+        self.subscriptions
+            .direct_subscribers(queue, Some(&consumer.group))
+            .iter()
+            .all(|(_, origin)| *origin == SubscriptionOrigin::CompleteAdd)
     }
 
     /// In an exclusive group a lite topic belongs to the client that asked for it last. Whether another one had it.

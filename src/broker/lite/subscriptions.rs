@@ -90,7 +90,11 @@ impl Subscriptions {
     }
 
     /// Who has subscribed to exactly this queue or wildcard, in one group or in all.
-    pub(super) fn direct_subscribers(&self, name: &Arc<str>, group: Option<&str>) -> Vec<(LiteConsumer, SubscriptionOrigin)> {
+    pub(super) fn direct_subscribers(
+        &self,
+        name: &Arc<str>,
+        group: Option<&str>,
+    ) -> Vec<(LiteConsumer, SubscriptionOrigin)> {
         let first = LiteConsumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
         let entries = self
             .by_queue
@@ -112,9 +116,21 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>, origin: SubscriptionOrigin, contact: (ConnectionId, Now)) {
+    pub(super) fn add(
+        &mut self,
+        consumer: &LiteConsumer,
+        queue: &Arc<str>,
+        origin: SubscriptionOrigin,
+        contact: (ConnectionId, Now),
+    ) {
         let (connection, last_contact) = contact;
-        let new = || Subscriber { connection, last_contact, queues: Queues::new(), ready_queues: ReadyQueues::default(), attempt: None };
+        let new = || Subscriber {
+            connection,
+            last_contact,
+            queues: Queues::new(),
+            ready_queues: ReadyQueues::default(),
+            attempt: None,
+        };
         let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
         subscriber.queues.insert(Arc::clone(queue));
         self.by_queue.insert((Arc::clone(queue), consumer.clone()), origin);
@@ -172,7 +188,9 @@ impl Subscriptions {
         }
         let first = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
         let mut woken = Vec::new();
-        for (wildcard, ready_queues) in self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic) {
+        for (wildcard, ready_queues) in
+            self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic)
+        {
             if group.is_none_or(|group| *wildcard.group == *group) && ready_queues.add(queue) {
                 woken.push(wildcard.clone());
             }

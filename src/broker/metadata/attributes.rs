@@ -27,7 +27,11 @@ enum AllowedValues {
 /// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored.
 const TOPIC_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "queue.type", changeable: false, values: AllowedValues::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
-    AttributeSpec { name: "cleanup.policy", changeable: false, values: AllowedValues::OneOf(&["DELETE"], &["COMPACTION"]) },
+    AttributeSpec {
+        name: "cleanup.policy",
+        changeable: false,
+        values: AllowedValues::OneOf(&["DELETE"], &["COMPACTION"]),
+    },
     AttributeSpec {
         name: "message.type",
         changeable: true,
@@ -46,11 +50,19 @@ const BOOLEAN: AllowedValues = AllowedValues::OneOf(&["true", "false"], &[]);
 const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "priority.factor", changeable: true, values: AllowedValues::Number(0, 100) },
     AttributeSpec { name: "lite.bind.topic", changeable: true, values: AllowedValues::Text },
-    AttributeSpec { name: "lite.sub.model", changeable: true, values: AllowedValues::OneOf(&["Shared", "Exclusive"], &[]) },
+    AttributeSpec {
+        name: "lite.sub.model",
+        changeable: true,
+        values: AllowedValues::OneOf(&["Shared", "Exclusive"], &[]),
+    },
     AttributeSpec { name: "lite.sub.reset.offset.exclusive", changeable: true, values: BOOLEAN },
     AttributeSpec { name: "lite.sub.reset.offset.unsubscribe", changeable: true, values: BOOLEAN },
     AttributeSpec { name: "lite.sub.client.quota", changeable: true, values: AllowedValues::Number(-1, i64::MAX) },
-    AttributeSpec { name: "lite.sub.client.max.event.cnt", changeable: true, values: AllowedValues::Number(10, i64::MAX) },
+    AttributeSpec {
+        name: "lite.sub.client.max.event.cnt",
+        changeable: true,
+        values: AllowedValues::Number(10, i64::MAX),
+    },
     AttributeSpec { name: "lite.sub.wildcard", changeable: true, values: AllowedValues::Text },
 ];
 
@@ -127,9 +139,15 @@ fn check(spec: &AttributeSpec, value: &str) -> Result<(), Error> {
         AllowedValues::OneOf(_, unsupported) if unsupported.contains(&value) => {
             Err(Error::InvalidParameter { reason: format!("{name}={value} is not supported by this broker") })
         }
-        AllowedValues::OneOf(supported, _) => Err(failed(format!("value {value:?} of {name} is not in set: {supported:?}"))),
-        AllowedValues::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => Ok(()),
-        AllowedValues::Number(min, max) => Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})"))),
+        AllowedValues::OneOf(supported, _) => {
+            Err(failed(format!("value {value:?} of {name} is not in set: {supported:?}")))
+        }
+        AllowedValues::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => {
+            Ok(())
+        }
+        AllowedValues::Number(min, max) => {
+            Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})")))
+        }
         AllowedValues::Text => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::table::{VersionState, Table};
+use super::table::{Table, VersionState};
 use super::undo_log::EntryChange;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -70,8 +70,11 @@ impl Groups {
     /// When it is not such JSON.
     pub fn load(content: Option<&[u8]>, now: Millis) -> Result<Groups, json::JsonError> {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
-        let mut groups =
-            Groups { history: VersionState::with_version(file.data_version), forbidden: file.forbidden_table, ..Groups::default() };
+        let mut groups = Groups {
+            history: VersionState::with_version(file.data_version),
+            forbidden: file.forbidden_table,
+            ..Groups::default()
+        };
         for (name, mut group) in file.subscription_group_table {
             group.group_name.clone_from(&name);
             groups.table.insert(name.into(), Arc::new(group));
@@ -161,7 +164,8 @@ impl Groups {
         if subscription_group_table.is_empty() {
             return Vec::new();
         }
-        let removed = self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
+        let removed =
+            self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
         let to_entry = |(name, mut group): (String, SubscriptionGroupConfig)| {
             group.group_name.clone_from(&name);
             (Arc::from(name), Arc::new(group))
@@ -177,8 +181,11 @@ impl Groups {
     pub fn restore_from_slave(&mut self, slave: SubscriptionGroupTable) -> usize {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
         let insert = |name, group| self.table.insert(name, group);
-        let restored =
-            self.history.restore_from_slave((data_version, subscription_group_table), |group| &mut group.group_name, insert);
+        let restored = self.history.restore_from_slave(
+            (data_version, subscription_group_table),
+            |group| &mut group.group_name,
+            insert,
+        );
         if restored.is_some() {
             self.forbidden.extend(forbidden_table);
         }

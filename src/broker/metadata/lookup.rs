@@ -34,7 +34,11 @@ impl Catalogue {
     ///
     /// # Errors
     /// When there is none.
-    pub fn require_group(&mut self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+    pub fn require_group(
+        &mut self,
+        turn: &Turn,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
         self.find_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 

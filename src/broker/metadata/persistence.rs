@@ -84,7 +84,9 @@ impl Persistence {
     /// Whether a write of the file is under way, or is to be tried again.
     #[must_use]
     pub fn is_writing(&self, file: ConfigFile) -> bool {
-        self.files.get(&file).is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
+        self.files
+            .get(&file)
+            .is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
     }
 
     /// A write has ended.
@@ -115,7 +117,8 @@ impl Persistence {
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
         let offsets = offsets_dirty.then(|| self.offsets_saved_at.plus(millis(config.consumer_offset_flush_interval)));
         let delays = delays_dirty.then(|| self.delays_saved_at.plus(millis(config.delay_offset_flush_interval)));
-        let is_awaited = self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
+        let is_awaited =
+            self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
         let awaited = (is_awaited && self.retry_at.is_none()).then_some(Moment(0));
         [offsets, delays, awaited, self.retry_at].into_iter().flatten().min()
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::undo_log::{UndoLog, EntryChange};
+use super::undo_log::{EntryChange, UndoLog};
 use crate::broker::engine::change_counter::ChangeCounter;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -21,7 +21,11 @@ pub struct VersionState<V> {
 
 impl<V> Default for VersionState<V> {
     fn default() -> Self {
-        VersionState { version: DataVersion::default(), changes: ChangeCounter::default(), undo_log: UndoLog::default() }
+        VersionState {
+            version: DataVersion::default(),
+            changes: ChangeCounter::default(),
+            undo_log: UndoLog::default(),
+        }
     }
 }
 
@@ -115,7 +119,14 @@ pub trait Table {
     }
 
     /// A change that is committed, by the record that ends there: one that this table has not, or its oldest step.
-    fn commit(&mut self, now: Millis, end: PhysicalOffset, name: &str, entry: Option<Self::Entry>, is_in_undo_log: bool) {
+    fn commit(
+        &mut self,
+        now: Millis,
+        end: PhysicalOffset,
+        name: &str,
+        entry: Option<Self::Entry>,
+        is_in_undo_log: bool,
+    ) {
         match is_in_undo_log {
             true => self.version_state_mut().undo_log.commit_oldest(),
             false => {

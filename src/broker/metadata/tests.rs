@@ -5,7 +5,9 @@ use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
 use crate::broker::testing::messages::{bench, bodies, expire_first_file, send, update_topic, wait};
 use crate::broker::testing::{Bench, command, send_fields};
-use crate::broker::transactions::tests::{ACTING_MASTER_CONFIG, COMMIT, HalfReceipt, CHECK_INTERVAL, collect_checks, end, ids, prepare, resume, end_request};
+use crate::broker::transactions::tests::{
+    ACTING_MASTER_CONFIG, CHECK_INTERVAL, COMMIT, HalfReceipt, collect_checks, end, end_request, ids, prepare, resume,
+};
 use crate::config::Role;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;

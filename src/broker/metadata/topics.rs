@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
-use super::table::{VersionState, Table};
+use super::table::{Table, VersionState};
 use super::undo_log::EntryChange;
 use crate::config::{Broker, Role};
 use crate::protocol::body::data_version::DataVersion;
@@ -58,7 +58,8 @@ impl Topics {
     pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let follows_master = config.role == Role::Slave || config.dledger.is_some();
-        let mut topics = Topics { history: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
+        let mut topics =
+            Topics { history: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
             topics.table.insert(name.into(), Arc::new(topic));
@@ -160,7 +161,12 @@ impl Topics {
 
     /// Creates a topic that a producer sends to, after `default_topic` when that one has the inherit bit
     /// (`createTopicInSendMessageMethod`). `None` when it may not be created.
-    pub fn create_from_default(&mut self, now: Millis, requested: &NewTopic<'_>, auto_create: bool) -> Option<Arc<str>> {
+    pub fn create_from_default(
+        &mut self,
+        now: Millis,
+        requested: &NewTopic<'_>,
+        auto_create: bool,
+    ) -> Option<Arc<str>> {
         let default = Arc::clone(self.table.get(requested.default_topic)?);
         let inherits = perm::is_inheritable(default.perm);
         let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
@@ -244,8 +250,9 @@ impl Topics {
         if topic_config_table.is_empty() {
             return Vec::new();
         }
-        let is_removed =
-            |name: &Arc<str>| !topic_config_table.contains_key(&**name) && !self.system.iter().any(|system_topic| system_topic == name);
+        let is_removed = |name: &Arc<str>| {
+            !topic_config_table.contains_key(&**name) && !self.system.iter().any(|system_topic| system_topic == name)
+        };
         // Of a group's tables the owner has compared how much of the log they hold; the rest of a version is a member's own.
         let is_older = !self.history.undo_log.is_enabled() && data_version < self.history.version;
         let removed: Vec<Arc<str>> = match is_older {

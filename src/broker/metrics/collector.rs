@@ -12,8 +12,8 @@ use crate::env::{Env, TaskKind};
 use crate::protocol::ids::Millis;
 use crate::store::{ReadMode, View};
 
-use super::lag::{GroupProgress, GroupLag, LagAggregator, SeriesSlots, find_series};
-use super::snapshot::{SnapshotCursor, PAIR_SERIES_MAX, SnapshotChunk, Snapshot};
+use super::lag::{GroupLag, GroupProgress, LagAggregator, SeriesSlots, find_series};
+use super::snapshot::{PAIR_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;
@@ -73,7 +73,11 @@ impl Handle {
             if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
             }
-            let collections_before = tokio::time::timeout(COLLECT_TIMEOUT, latest.wait_for(|latest| latest.collections > collections_before)).await;
+            let collections_before = tokio::time::timeout(
+                COLLECT_TIMEOUT,
+                latest.wait_for(|latest| latest.collections > collections_before),
+            )
+            .await;
             if collections_before.is_ok() || !is_first {
                 break;
             }
@@ -135,7 +139,13 @@ pub(crate) struct SnapshotBuilder<'a> {
 impl<'a> SnapshotBuilder<'a> {
     pub(crate) fn new(snapshot: Snapshot, pairs: usize, slots: &'a mut SeriesSlots) -> SnapshotBuilder<'a> {
         let all_pairs_fit = pairs <= PAIR_SERIES_MAX;
-        SnapshotBuilder { snapshot, lags: LagAggregator::new(slots), all_pairs_fit, lite_sums: BTreeMap::new(), cold: Vec::new() }
+        SnapshotBuilder {
+            snapshot,
+            lags: LagAggregator::new(slots),
+            all_pairs_fit,
+            lite_sums: BTreeMap::new(),
+            cold: Vec::new(),
+        }
     }
 
     pub(crate) fn add(&mut self, chunk: SnapshotChunk, view: &View, read_mode: ReadMode) {

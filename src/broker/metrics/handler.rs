@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::snapshot::ConsumerConnections;
-use super::snapshot::SnapshotCursor;
 use super::snapshot::GroupCounts;
 use super::snapshot::OTHERS;
-use super::snapshot::SnapshotChunk;
 use super::snapshot::ProducerConnections;
 use super::snapshot::Snapshot;
+use super::snapshot::SnapshotChunk;
+use super::snapshot::SnapshotCursor;
 use super::snapshot::TopicCounts;
 use super::stats::GroupTotals;
 use super::stats::MessageKind;
@@ -130,7 +130,11 @@ impl Core {
     }
 
     /// How far the groups behind `after` have come, by what they have committed.
-    fn collect_progress(&mut self, after: Option<&TopicGroup>, progress: &mut Vec<GroupProgress>) -> Option<TopicGroup> {
+    fn collect_progress(
+        &mut self,
+        after: Option<&TopicGroup>,
+        progress: &mut Vec<GroupProgress>,
+    ) -> Option<TopicGroup> {
         if !self.ha.reports_lag(&self.turn) {
             return None;
         }
@@ -214,7 +218,8 @@ impl Leadership {
     /// Whether the lag of consumers is told here: where they consume. That is one broker of a group; a copy tells it only while its master is
     /// away.
     fn reports_lag(&self, turn: &Turn) -> bool {
-        self.is_delivering(turn) || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
+        self.is_delivering(turn)
+            || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }
 
@@ -295,8 +300,11 @@ fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<G
 /// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
 fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
     let (all_fit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
-    for GroupProgress { pair, committed, .. } in progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none()) {
-        let has_consumed = |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
+    for GroupProgress { pair, committed, .. } in
+        progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
+    {
+        let has_consumed =
+            |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
         stats.preregister_pair(pair, || all_fit || committed.iter().any(has_consumed));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{lite, topic_name};
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 use super::snapshot::{OTHERS, PAIR_SERIES_MAX};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
@@ -98,11 +98,15 @@ impl GroupProgress {
                 DefaultOffset::Delivered => delivered.unwrap_or(range.max),
                 DefaultOffset::Start | DefaultOffset::End => range.max,
             };
-            let consumed_offset = self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);
+            let consumed_offset =
+                self.committed.get(&queue).copied().unwrap_or(default_offset).max(range.min).min(range.max);
             let delivered_offset = delivered.unwrap_or(consumed_offset).max(consumed_offset).min(range.max);
-            let (consumed_offset, delivered_offset, in_flight) = self.popped.get(&queue).map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
-                (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
-            });
+            let (consumed_offset, delivered_offset, in_flight) = self
+                .popped
+                .get(&queue)
+                .map_or((consumed_offset, delivered_offset, delivered_offset - consumed_offset), |popped| {
+                    (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
+                });
             lag.lag_messages += range.max - delivered_offset + in_flight;
             lag.inflight_messages += in_flight;
             lag.ready_messages += range.max - delivered_offset;
@@ -201,7 +205,10 @@ mod tests {
     }
 
     /// One look; the lags that have no series of their own.
-    fn collect_overflow(slots: &mut SeriesSlots, all: impl Iterator<Item = GroupLag>) -> Vec<(String, i64, Option<i64>)> {
+    fn collect_overflow(
+        slots: &mut SeriesSlots,
+        all: impl Iterator<Item = GroupLag>,
+    ) -> Vec<(String, i64, Option<i64>)> {
         let mut lags = LagAggregator::new(slots);
         all.for_each(|lag| lags.add(lag, false));
         let others = lags.finish().into_iter().filter(|lag| &*lag.topic == OTHERS);

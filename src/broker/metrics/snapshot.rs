@@ -16,12 +16,13 @@ use crate::quorum::RaftStatus;
 use crate::store::Usage;
 use crate::store::timers;
 
-use super::lag::GroupProgress;
 pub use super::lag::GroupLag;
+use super::lag::GroupProgress;
 pub use super::stats::{
-    GroupTotals, MessageKind, PAIR_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram, TOPIC_SERIES_MAX,
+    GroupTotals, MessageKind, PAIR_SERIES_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, SizeHistogram,
+    TOPIC_SERIES_MAX,
 };
-pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationKind, CreationHistogram};
+pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationHistogram, CreationKind};
 use crate::broker::offsets::TopicGroup;
 
 /// Topic and group of what has no series of its own, so that the page does not grow with the number of topics

@@ -87,7 +87,14 @@ mod tests {
         for number in 0..=2 * REWINDS_RETAINED {
             rewinds.record(Millis(i64::try_from(number).unwrap()), [pair(number)]);
         }
-        assert_eq!((rewinds.0.len(), rewinds.last_rewind(&pair(REWINDS_RETAINED)), rewinds.last_rewind(&pair(REWINDS_RETAINED + 1)).0), (REWINDS_RETAINED, Millis(0), 501));
+        assert_eq!(
+            (
+                rewinds.0.len(),
+                rewinds.last_rewind(&pair(REWINDS_RETAINED)),
+                rewinds.last_rewind(&pair(REWINDS_RETAINED + 1)).0
+            ),
+            (REWINDS_RETAINED, Millis(0), 501)
+        );
         let before = rewinds.clone();
         rewinds.record(Millis(1), [pair(2 * REWINDS_RETAINED)]);
         assert_eq!(rewinds.unknown_to(&before).collect::<Vec<_>>(), [&pair(2 * REWINDS_RETAINED)]);

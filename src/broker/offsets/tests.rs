@@ -113,8 +113,9 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
         slave.commit(Millis(20), "t", "on", QUEUE, QueueOffset(501 + offset));
     }
     let expected = [("reset", Some(100)), ("back", Some(100)), ("gone", None), ("again", Some(3)), ("on", Some(1_500))];
-    let check =
-        |offsets: &ConsumerOffsets| assert_eq!(expected.map(|(group, _)| (group, committed_offset(offsets, group))), expected);
+    let check = |offsets: &ConsumerOffsets| {
+        assert_eq!(expected.map(|(group, _)| (group, committed_offset(offsets, group))), expected)
+    };
     let java = ConsumerOffsets {
         is_java_format: true,
         version: DataVersion::new(Millis(1)),
@@ -148,7 +149,14 @@ fn slave_commits_are_merged_despite_a_higher_master_version() {
     let java = ConsumerOffsets { rewinds: Rewinds::default(), is_java_format: true, ..copy(&slave) };
     for slave in [copy(&slave), java] {
         let mut restarted_master = copy(&master);
-        assert_eq!((restarted_master.merge_from_slave(Millis(5), slave, |_| true), committed_offset(&restarted_master, "g"), committed_offset(&restarted_master, "h")), (1, Some(9), Some(7)));
+        assert_eq!(
+            (
+                restarted_master.merge_from_slave(Millis(5), slave, |_| true),
+                committed_offset(&restarted_master, "g"),
+                committed_offset(&restarted_master, "h")
+            ),
+            (1, Some(9), Some(7))
+        );
     }
 }
 
@@ -162,7 +170,10 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
     // Deleted while it was away; the record comes later.
     let mut member = table_at_position(&[("gone", 5), ("g", 5)], 10);
     member.sync_from_master(table_at_position(&[("g", 6)], 50));
-    assert_eq!((committed_offset(&member, "gone"), committed_offset(&member, "g"), member.log_position()), (None, Some(6), Some(PhysicalOffset(50))));
+    assert_eq!(
+        (committed_offset(&member, "gone"), committed_offset(&member, "g"), member.log_position()),
+        (None, Some(6), Some(PhysicalOffset(50)))
+    );
     assert!(member.has_applied(PhysicalOffset(49)) && !member.has_applied(PhysicalOffset(50)));
     // The topic was made again before the leader's table came.
     member.on_topic_deleted(Millis(1), PhysicalOffset(40), "t");

@@ -13,7 +13,7 @@ use super::service::PopService;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Lease, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, Lease};
 use crate::protocol::body::pop::BatchAckRequest;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
@@ -62,9 +62,16 @@ impl PopService {
     }
 
     /// An ack that comes twice or too late is no error, as in Java.
-    fn acknowledge(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &mut Context<'_>) -> Result<(), Error> {
+    fn acknowledge(
+        &mut self,
+        handle_key: &CheckpointKey,
+        offset: QueueOffset,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Error> {
         match self.leases.find(&handle_key.queue, offset) {
-            Some((_, checkpoint, lease)) if lease.delivered_at <= handle_key.pop_time && !self.is_ordered_handle_stale(checkpoint, lease) => {
+            Some((_, checkpoint, lease))
+                if lease.delivered_at <= handle_key.pop_time && !self.is_ordered_handle_stale(checkpoint, lease) =>
+            {
                 if !self.defer_ack(&handle_key.queue, offset, cx) {
                     self.record_ack_for_master(&handle_key.queue, offset);
                     self.finish_message(&handle_key.queue, offset, cx);
@@ -93,21 +100,29 @@ impl PopService {
     pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let (offset, now) = (header.offset, cx.turn.time);
-        let handle_key = key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
+        let handle_key =
+            key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
         let lease_ended =
             || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
         let is_exact = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
             Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended()),
-            Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => return Err(lease_ended()),
-            Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => return Err(lease_ended()),
+            Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => {
+                return Err(lease_ended());
+            }
+            Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => {
+                return Err(lease_ended());
+            }
             // A Proxy extends what its consumer may never have got, and an ordered queue would stand still.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }
             None => {
                 check_message_exists(&handle_key.queue, offset, cx)?;
-                if is_exact || handle_key.visible_at() <= now.wall || !self.ack_timer_checkpoint(&handle_key, offset, cx) {
+                if is_exact
+                    || handle_key.visible_at() <= now.wall
+                    || !self.ack_timer_checkpoint(&handle_key, offset, cx)
+                {
                     return Err(lease_ended());
                 }
                 self.init_cursor_from_committed(&handle_key.queue, cx);
@@ -115,7 +130,13 @@ impl PopService {
             }
         };
         let (pop_time, invisible_time) = (now.wall.max(previous_key.pop_time.plus(1)), header.invisible_time.max(0));
-        let key = CheckpointKey { start: offset, pop_time, invisible_time, revive_queue: NATIVE_REVIVE_QUEUE, ..previous_key };
+        let key = CheckpointKey {
+            start: offset,
+            pop_time,
+            invisible_time,
+            revive_queue: NATIVE_REVIVE_QUEUE,
+            ..previous_key
+        };
         let response_header = match key.is_ordered {
             // Java knows an ordered pop by its time.
             true => ChangeInvisibleResponse {
@@ -150,7 +171,11 @@ fn key_from_handle(handle: &str, queue: GroupQueue) -> Result<CheckpointKey, Err
 }
 
 /// Whether there can be such a message.
-fn check_message_exists(GroupQueue { topic_group, id }: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> Result<(), Error> {
+fn check_message_exists(
+    GroupQueue { topic_group, id }: &GroupQueue,
+    offset: QueueOffset,
+    cx: &Context<'_>,
+) -> Result<(), Error> {
     let (topic, config) = cx.catalogue.topic(&topic_group.topic)?;
     if !(0..config.read_queue_nums).contains(&id.0) {
         let reason = format!("there is no queue {id}, topic {topic} has {}", config.read_queue_nums);

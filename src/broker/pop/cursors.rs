@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
 use super::service::PopService;
-use super::{Context, AdminChange};
+use super::{AdminChange, Context};
 use crate::broker::engine::context::Turn;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::inflight::{Checkpoint, Cursor, GroupQueue, Lease, CheckpointKey, order_info};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, order_info};
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
-use crate::store::{ReadMode, Range, ReadError, View};
+use crate::store::{Range, ReadError, ReadMode, View};
 
 impl PopService {
     /// Sees to it that a group has a cursor within the queue's `range`, in step with its committed offset. A new group
@@ -95,12 +95,14 @@ impl PopService {
             }
             AdminChange::Reset { .. } => {}
             AdminChange::TopicDeleted(topic) => self.drop_cursors_where(&|topic_group| topic_group.topic == *topic, cx),
-            AdminChange::GroupDeleted { group, keeps_offsets: false } => self.drop_cursors_where(&|topic_group| topic_group.group == *group, cx),
+            AdminChange::GroupDeleted { group, keeps_offsets: false } => {
+                self.drop_cursors_where(&|topic_group| topic_group.group == *group, cx)
+            }
             AdminChange::GroupDeleted { group, keeps_offsets: true } => self.revoke_deliveries(group, cx),
             AdminChange::OffsetsReplaced => {
                 let offsets = &*cx.offsets;
-                let moved =
-                    self.queues_where(&|queue, cursor| offsets.committed(&queue.topic_group, queue.id) != cursor.committed);
+                let moved = self
+                    .queues_where(&|queue, cursor| offsets.committed(&queue.topic_group, queue.id) != cursor.committed);
                 moved.iter().for_each(|queue| self.reset_to_committed(queue, cx));
             }
         }
@@ -117,7 +119,10 @@ impl PopService {
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest = cx.turn.time.wall;
         for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
-            latest = self.leases.find(queue, offset).map_or(latest, |(_, checkpoint, _)| latest.max(checkpoint.key.pop_time));
+            latest = self
+                .leases
+                .find(queue, offset)
+                .map_or(latest, |(_, checkpoint, _)| latest.max(checkpoint.key.pop_time));
             self.release(queue, offset);
         }
         self.earliest_pop_time = self.earliest_pop_time.max(latest.plus(1));
@@ -125,12 +130,14 @@ impl PopService {
 
     /// The handles of a deleted group become void. Its messages in flight wait for a new group of that name, as its offsets do.
     fn revoke_deliveries(&mut self, group: &Arc<str>, cx: &Context<'_>) {
-        let group_checkpoints = self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
+        let group_checkpoints =
+            self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
         for checkpoint in group_checkpoints.map(|checkpoint| (**checkpoint).clone()).collect::<Vec<Checkpoint>>() {
             let pop_time = cx.turn.time.wall.max(checkpoint.key.pop_time).plus(1);
             self.earliest_pop_time = self.earliest_pop_time.max(pop_time.plus(1));
             self.polls.invalidate_read(&checkpoint.key.queue.topic_group);
-            let key = CheckpointKey { pop_time, invisible_time: 0, revive_queue: NATIVE_REVIVE_QUEUE, ..checkpoint.key };
+            let key =
+                CheckpointKey { pop_time, invisible_time: 0, revive_queue: NATIVE_REVIVE_QUEUE, ..checkpoint.key };
             let leases = checkpoint.leases.iter().map(|lease| Lease { delivered_at: pop_time, ..*lease }).collect();
             let expired = Checkpoint::new(key, leases, cx.turn.time.steady);
             self.add_checkpoint(Checkpoint { is_suspended: checkpoint.is_suspended, ..expired });

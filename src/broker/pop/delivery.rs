@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use super::Context;
 use super::PopEffect;
 use super::long_poll::{PollKind, ReadState};
-use super::reader::{PollBatch, ReadResult, PoppedMessage, QueueBatch};
+use super::reader::{PollBatch, PoppedMessage, QueueBatch, ReadResult};
 use super::requests::{empty_response, notification_response, pop_header};
 use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
 use super::service::PopService;
@@ -15,7 +15,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue};
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::PopResponse;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -27,10 +27,17 @@ use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 const OVERTIME_MILLIS: i64 = 200;
 
 impl PopService {
-    pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets: starts, batches }: ReadResult, cx: &mut Context<'_>) {
+    pub fn deliver(
+        &mut self,
+        ReadResult { topic_group, initial_offsets: starts, batches }: ReadResult,
+        cx: &mut Context<'_>,
+    ) {
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
-        let reading = self.polls.get_mut(&topic_group).map(|subscription| std::mem::replace(&mut subscription.read_state, ReadState::Idle));
+        let reading = self
+            .polls
+            .get_mut(&topic_group)
+            .map(|subscription| std::mem::replace(&mut subscription.read_state, ReadState::Idle));
         match batches {
             _ if reading != Some(ReadState::InProgress) => {}
             Ok(batches) => {
@@ -47,7 +54,8 @@ impl PopService {
 
     fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
         let (to, kind) = (batch.poll.to, batch.poll.kind);
-        let is_current = kind != PollKind::Pop || batch.queue_batches.iter().all(|portion| self.is_current(portion, &batch));
+        let is_current =
+            kind != PollKind::Pop || batch.queue_batches.iter().all(|portion| self.is_current(portion, &batch));
         if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.to == to) {
             return;
         }
@@ -79,10 +87,13 @@ impl PopService {
     /// Whether the group stands where it stood when the read began.
     fn is_current(&self, portion: &QueueBatch, batch: &PollBatch) -> bool {
         let Some(cursor) = self.leases.cursor(&portion.queue) else { return false };
-        let checkpoint = |message: &PoppedMessage| self.leases.find(&portion.queue, message.lease.offset).map(|(id, ..)| id);
+        let checkpoint =
+            |message: &PoppedMessage| self.leases.find(&portion.queue, message.lease.offset).map(|(id, ..)| id);
         cursor.next == portion.scanned.start
             && (batch.is_resent || !(batch.poll.is_ordered && cursor.is_blocked()))
-            && portion.messages.iter().all(|message| message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message))
+            && portion.messages.iter().all(|message| {
+                message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message)
+            })
     }
 
     /// Now, but later than any checkpoint that it replaces: pop times tell the checkpoints of a message apart.
@@ -98,7 +109,9 @@ impl PopService {
     fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
         let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|subscription| &mut subscription.waiting);
         if let Some(waiting) = all.find(|waiting| waiting.poll.to == batch.poll.to) {
-            waiting.scanned_to.extend(batch.queue_batches.iter().map(|portion| (portion.queue.clone(), portion.scanned.end)));
+            waiting
+                .scanned_to
+                .extend(batch.queue_batches.iter().map(|portion| (portion.queue.clone(), portion.scanned.end)));
         }
     }
 
@@ -112,7 +125,8 @@ impl PopService {
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_resent {
                     let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.is_suspended);
-                    (lease.delivered_at, lease.redeliveries) = (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
+                    (lease.delivered_at, lease.redeliveries) =
+                        (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
                 }
             }
             if let Some(first) = messages.first() {
@@ -125,9 +139,18 @@ impl PopService {
                     queue: queue.clone(),
                 };
                 let leases = messages.iter().map(|message| message.lease).collect();
-                self.add_checkpoint(Checkpoint { attempt_id: poll.attempt_id.clone(), ..Checkpoint::new(key, leases, now) });
+                self.add_checkpoint(Checkpoint {
+                    attempt_id: poll.attempt_id.clone(),
+                    ..Checkpoint::new(key, leases, now)
+                });
                 let bytes = messages.iter().map(|message| message.record.len() as u64).sum();
-                cx.stats.record_delivery(now, &queue.topic_group.topic, &queue.topic_group.group, messages.len() as u64, bytes);
+                cx.stats.record_delivery(
+                    now,
+                    &queue.topic_group.topic,
+                    &queue.topic_group.group,
+                    messages.len() as u64,
+                    bytes,
+                );
                 cx.stats.delivered.add(now, messages.len() as u64);
                 cx.stats.pulls_found.add(now, 1);
             }
@@ -153,16 +176,19 @@ fn found_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis,
     let mut infos = OffsetInfos::default();
     for QueueBatch { queue, messages, .. } in &batch.queue_batches {
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
-        let (source, start) = (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
+        let (source, start) =
+            (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
         // Clients take the order count for all attempts, and ignore it for a retry that carries its handle.
         let has_counts_in_header = batch.poll.is_ordered && queue.topic_group.topic == topic_group.topic;
         infos.add(source, queue.id, start, &offsets);
         if has_counts_in_header {
-            let counts: Vec<_> = messages.iter().map(|message| (message.lease.offset, message.lease.redeliveries)).collect();
+            let counts: Vec<_> =
+                messages.iter().map(|message| (message.lease.offset, message.lease.redeliveries)).collect();
             infos.add_order_counts(source, queue.id, &counts);
         }
-        let is_renamed =
-            queue.topic_group.topic != topic_group.topic && batch.poll.kind == PollKind::Pop && !turn.config.pop.names_retry_topic;
+        let is_renamed = queue.topic_group.topic != topic_group.topic
+            && batch.poll.kind == PollKind::Pop
+            && !turn.config.pop.names_retry_topic;
         for message in messages {
             let handle = Handle {
                 start,

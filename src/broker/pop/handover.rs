@@ -11,7 +11,7 @@ use super::{Context, PopState};
 use crate::broker::engine::context::Turn;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop::inflight::records::ReviveRecord;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
 
@@ -48,7 +48,8 @@ impl PopState {
     pub fn receive_handover(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
         let read = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
-            let record = ReviveRecord::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
+            let record =
+                ReviveRecord::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
             Ok(HandoverRecord { record, committed: None })
         });
         self.handovers.insert(address.to_owned(), read.collect::<Result<_, String>>()?);
@@ -92,7 +93,11 @@ impl PopService {
     }
 
     /// Does what the slave would have written.
-    pub fn apply_handover_record(&mut self, HandoverRecord { record, committed }: HandoverRecord, cx: &mut Context<'_>) {
+    pub fn apply_handover_record(
+        &mut self,
+        HandoverRecord { record, committed }: HandoverRecord,
+        cx: &mut Context<'_>,
+    ) {
         match record {
             ReviveRecord::Checkpoint { checkpoint, next: Some(next) } => {
                 // A group that stands further back here was reset or deleted, and the slave has not heard of it.

@@ -129,13 +129,18 @@ impl Polls {
         self.deadlines.insert((poll.deadline, poll.to), topic_group.clone());
         *self.by_connection.entry(poll.connection).or_default() += 1;
         let subscription = self.subscriptions.entry(topic_group.clone()).or_insert_with(|| {
-            let retry_topics =
-                [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
+            let retry_topics = [Source::RetryV1, Source::RetryV2]
+                .map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
                 self.readers.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
             // A group that pops seldom is not to begin with the same queue each time.
-            Subscription { waiting: VecDeque::new(), read_state: ReadState::Idle, retry_topics, pops_served: poll.to.0 as usize }
+            Subscription {
+                waiting: VecDeque::new(),
+                read_state: ReadState::Idle,
+                retry_topics,
+                pops_served: poll.to.0 as usize,
+            }
         });
         let may_be_resent = poll.attempt_id.is_some();
         subscription.waiting.push_back(WaitingPoll {
@@ -172,7 +177,8 @@ impl Polls {
 
     /// Forgets groups that do not poll now.
     pub fn remove_idle(&mut self) {
-        self.subscriptions.retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
+        self.subscriptions
+            .retain(|_, subscription| !subscription.waiting.is_empty() || subscription.read_state != ReadState::Idle);
         self.by_connection.retain(|_, polls| *polls > 0);
         self.readers.retain(|_, topic_groups| {
             topic_groups.retain(|topic_group| self.subscriptions.contains_key(topic_group));
@@ -214,7 +220,10 @@ impl Polls {
 
     /// What is being read of `stored` is not given out.
     pub fn invalidate_read(&mut self, stored: &TopicGroup) {
-        if let Some(subscription) = self.get_mut(&subscribed_topic_group(stored)).filter(|candidate| candidate.read_state == ReadState::InProgress) {
+        if let Some(subscription) = self
+            .get_mut(&subscribed_topic_group(stored))
+            .filter(|candidate| candidate.read_state == ReadState::InProgress)
+        {
             subscription.read_state = ReadState::Invalidated;
         }
         self.wake_reader_of(stored);

@@ -20,8 +20,7 @@ impl PopState {
             checkpoints: service.leases.checkpoints().len(),
             uncommitted: service.commits.pending_count(),
             overdue: service.leases.expired().count(),
-            overdue_millis: oldest
-                .map_or(0, |checkpoint| now.since(checkpoint.key.visible_at()).max(0).unsigned_abs()),
+            overdue_millis: oldest.map_or(0, |checkpoint| now.since(checkpoint.key.visible_at()).max(0).unsigned_abs()),
         })
     }
 }

@@ -10,7 +10,7 @@ use super::Context;
 use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
 use super::revive_log_writer::AckOptions;
 use super::service::PopService;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Lease, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, Lease};
 use crate::protocol::ids::QueueOffset;
 
 impl PopService {
@@ -22,7 +22,8 @@ impl PopService {
     /// Whether the handles of an ordered message have no effect any more: it was acknowledged, or the head of its queue
     /// was delivered again without it.
     pub fn is_ordered_handle_stale(&self, checkpoint: &Checkpoint, lease: Lease) -> bool {
-        let is_superseded = || self.ordered_head(&checkpoint.key.queue).is_some_and(|(_, head)| head.delivered_at > lease.delivered_at);
+        let is_superseded =
+            || self.ordered_head(&checkpoint.key.queue).is_some_and(|(_, head)| head.delivered_at > lease.delivered_at);
         checkpoint.key.is_ordered && (checkpoint.is_ack_deferred || is_superseded())
     }
 
@@ -31,14 +32,20 @@ impl PopService {
         if self.ordered_head(queue).is_none_or(|(_, head)| head.offset >= offset) {
             return false;
         }
-        let Some((_, existing, lease)) = self.leases.find(queue, offset).filter(|(_, existing, _)| existing.key.is_ordered)
+        let Some((_, existing, lease)) =
+            self.leases.find(queue, offset).filter(|(_, existing, _)| existing.key.is_ordered)
         else {
             return false;
         };
         // A later checkpoint replaces the earlier one wherever the log is read, and when a slave hands it over.
         let pop_time = cx.turn.time.wall.max(existing.key.pop_time.plus(1));
-        let key =
-            CheckpointKey { start: offset, pop_time, invisible_time: 0, revive_queue: NATIVE_REVIVE_QUEUE, ..existing.key.clone() };
+        let key = CheckpointKey {
+            start: offset,
+            pop_time,
+            invisible_time: 0,
+            revive_queue: NATIVE_REVIVE_QUEUE,
+            ..existing.key.clone()
+        };
         let checkpoint = Checkpoint {
             attempt_id: existing.attempt_id.clone(),
             ..Checkpoint::new(key, smallvec![lease], cx.turn.time.steady)
@@ -55,7 +62,8 @@ impl PopService {
 
     /// Ends the lease of a message. If that is the head, the acks of the same delivery that waited for it take effect.
     pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
-        let delivery = self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);
+        let delivery =
+            self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);
         self.release(queue, offset);
         let Some(since) = delivery else { return };
         while let Some((_, next)) =

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{PollKind, Poll, ReadState, WaitingPoll, subscribed_topic_group};
-use super::reader::{NewQueue, ReadMessages, PollPlan, QueueBacklog};
+use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
+use super::reader::{NewQueue, PollPlan, QueueBacklog, ReadMessages};
 use super::requests::{check_readable, empty_response};
 use super::service::PopService;
 use crate::broker::filter::retry;
@@ -86,14 +86,20 @@ impl PopService {
     /// A poll whose attempt has got messages before gets those, and has the read to itself.
     fn plan_resent_poll(&mut self, read: &mut ReadMessages) -> bool {
         let Some(subscription) = self.polls.get_mut(&read.topic_group) else { return false };
-        for WaitingPoll { poll, may_be_resent, .. } in subscription.waiting.iter_mut().filter(|waiting| waiting.may_be_resent) {
+        for WaitingPoll { poll, may_be_resent, .. } in
+            subscription.waiting.iter_mut().filter(|waiting| waiting.may_be_resent)
+        {
             if poll.recipient().is_some_and(|connection| self.congested.contains_key(&connection)) {
                 continue;
             }
-            for (id, checkpoint) in poll.attempt_id.iter().flat_map(|attempt_id| self.leases.find_by_attempt_id(attempt_id)) {
+            for (id, checkpoint) in
+                poll.attempt_id.iter().flat_map(|attempt_id| self.leases.find_by_attempt_id(attempt_id))
+            {
                 let queue = &checkpoint.key.queue;
                 let is_retry = queue.topic_group.topic != read.topic_group.topic;
-                if subscribed_topic_group(&queue.topic_group) != read.topic_group || !poll.reads_queue(queue.id, is_retry) {
+                if subscribed_topic_group(&queue.topic_group) != read.topic_group
+                    || !poll.reads_queue(queue.id, is_retry)
+                {
                     continue;
                 }
                 let existing_index = read.backlogs.iter().position(|backlog| backlog.queue == *queue);
@@ -124,7 +130,9 @@ impl PopService {
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
     ) -> Vec<QueueBacklog> {
-        let Some([v1, v2]) = self.polls.get(topic_group).map(|existing| existing.retry_topics.clone()) else { return Vec::new() };
+        let Some([v1, v2]) = self.polls.get(topic_group).map(|existing| existing.retry_topics.clone()) else {
+            return Vec::new();
+        };
         let options = &cx.turn.config.pop;
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
@@ -132,9 +140,12 @@ impl PopService {
         for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
             // A crash may leave a retry topic in the log and not in the table.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
-            let queues = cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
-            let mut queue =
-                GroupQueue { topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) }, id: QueueId(0) };
+            let queues =
+                cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
+            let mut queue = GroupQueue {
+                topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) },
+                id: QueueId(0),
+            };
             for id in 0..queues {
                 queue.id = QueueId(id);
                 backlogs.extend(self.backlog(topic_group, &queue, new_queues, cx));
@@ -161,7 +172,10 @@ impl PopService {
         if is_retry && (range.max.0 == 0 || cx.catalogue.is_being_deleted(cx.turn, &queue.topic_group.topic)) {
             return None;
         }
-        let pop = self.polls.iter_for(topic_group).find(|poll| poll.kind == PollKind::Pop && poll.reads_queue(queue.id, is_retry));
+        let pop = self
+            .polls
+            .iter_for(topic_group)
+            .find(|poll| poll.kind == PollKind::Pop && poll.reads_queue(queue.id, is_retry));
         let from_oldest = pop.map(|poll| poll.from_oldest);
         if let Some(from_oldest) = from_oldest {
             self.ensure_cursor(queue, range, from_oldest, cx);
@@ -214,7 +228,8 @@ impl PopService {
                 timed_out.push(poll.to);
                 continue;
             }
-            let mut backlog_indexes: Vec<usize> = (0..shared_backlogs).filter(|backlog_index| read.backlogs[*backlog_index].can_serve(poll)).collect();
+            let mut backlog_indexes: Vec<usize> =
+                (0..shared_backlogs).filter(|backlog_index| read.backlogs[*backlog_index].can_serve(poll)).collect();
             if let Some(skipped_groups) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
                 // Like a pull, it waits for room as long as there are messages for it.
                 skipped_groups.insert(read.topic_group.clone());
@@ -224,7 +239,10 @@ impl PopService {
             }
             if poll.kind != PollKind::Pop {
                 // It leaves the messages to the others, so it reads supplies of its own.
-                let own_backlogs: Vec<_> = backlog_indexes.iter().filter_map(|backlog_index| read.backlogs[*backlog_index].remaining_after(scanned_to)).collect();
+                let own_backlogs: Vec<_> = backlog_indexes
+                    .iter()
+                    .filter_map(|backlog_index| read.backlogs[*backlog_index].remaining_after(scanned_to))
+                    .collect();
                 backlog_indexes = (read.backlogs.len()..).take(own_backlogs.len()).collect();
                 read.backlogs.extend(own_backlogs);
             }
@@ -271,7 +289,11 @@ impl QueueOrder {
         // Each hundred is shifted by one, or the pops that retries take would always be the turns of the same queues.
         let rotation = pop_count.wrapping_add(pop_count / 100);
         // Retries are older than what is new in the topic.
-        QueueOrder { rotation, is_descending: false, retries_first: poll.is_ordered || percent < options.retries_first_percent }
+        QueueOrder {
+            rotation,
+            is_descending: false,
+            retries_first: poll.is_ordered || percent < options.retries_first_percent,
+        }
     }
 
     fn arrange(&self, backlog_indexes: &mut [usize], backlogs: &[QueueBacklog]) {

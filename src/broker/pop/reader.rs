@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::cursors::initial_offset_by_age;
 use super::long_poll::Poll;
-use super::{ScanOutput, PopScanResult};
+use super::{PopScanResult, ScanOutput};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::filter::budget::FilterBudget;
@@ -20,7 +20,7 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::remoting::ConnectionId;
-use crate::store::{self, ReadMode, ReadError, ReadRequest, ScanLimit, View};
+use crate::store::{self, ReadError, ReadMode, ReadRequest, ScanLimit, View};
 
 /// An answer takes no more messages once it has so many bytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -153,7 +153,11 @@ impl ReadMessages {
     fn event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
         Event::Pop(PopScanResult {
             service_id: self.service_id,
-            output: ScanOutput::Messages(ReadResult { topic_group: self.topic_group.clone(), initial_offsets, batches }),
+            output: ScanOutput::Messages(ReadResult {
+                topic_group: self.topic_group.clone(),
+                initial_offsets,
+                batches,
+            }),
         })
     }
 }
@@ -165,7 +169,8 @@ impl Scan for ReadMessages {
             initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
         let budget = FilterBudget::new(read_mode);
-        let mut reader = Reader { view, read_mode, budget, bytes: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
+        let mut reader =
+            Reader { view, read_mode, budget, bytes: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
         for PollPlan { poll, backlog_indexes, is_resent } in &self.plans {
@@ -173,8 +178,12 @@ impl Scan for ReadMessages {
             if !reader.can_continue() {
                 break;
             }
-            let mut batch =
-                PollBatch { poll: Arc::clone(poll), is_resent: *is_resent, queue_batches: Vec::new(), remaining_messages: 0 };
+            let mut batch = PollBatch {
+                poll: Arc::clone(poll),
+                is_resent: *is_resent,
+                queue_batches: Vec::new(),
+                remaining_messages: 0,
+            };
             for backlog_index in backlog_indexes {
                 let backlog = &mut backlogs[*backlog_index];
                 if reader.can_continue() && backlog.can_serve(poll) {
@@ -204,7 +213,10 @@ impl Scan for ReadMessages {
 
     /// The read is shared by a group, so it must not wait for one of its members.
     fn postponed_event(&self, congested: Vec<ConnectionId>) -> Option<Event> {
-        Some(Event::Pop(PopScanResult { service_id: self.service_id, output: ScanOutput::Congested(self.topic_group.clone(), congested) }))
+        Some(Event::Pop(PopScanResult {
+            service_id: self.service_id,
+            output: ScanOutput::Congested(self.topic_group.clone(), congested),
+        }))
     }
 }
 
@@ -284,7 +296,8 @@ impl Reader<'_> {
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
             let next_offset = stored.queue_offset + 1;
             if !is_taken && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.matches(filter, &stored))? {
-                let lease = Lease { offset: stored.queue_offset, physical_offset: stored.physical_offset, ..Lease::default() };
+                let lease =
+                    Lease { offset: stored.queue_offset, physical_offset: stored.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
             }
             if self.budget.is_spent() {

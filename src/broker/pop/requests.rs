@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Context;
 use super::PopEffect;
-use super::long_poll::{PollKind, Poll};
+use super::long_poll::{Poll, PollKind};
 use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
 use super::service::PopService;
 use crate::broker::engine::context::Turn;
@@ -78,7 +78,8 @@ impl PopService {
         let options = &cx.turn.config.pop;
         let is_full = self.polls.len() >= options.polls_in_all
             || self.polls.count_for_connection(client.connection) >= CONNECTION_POLLS_MAX
-            || self.polls.iter_for(&topic_group).filter(|other| other.queue == queue).count() >= options.polls_per_queue;
+            || self.polls.iter_for(&topic_group).filter(|other| other.queue == queue).count()
+                >= options.polls_per_queue;
         let poll = Poll {
             to,
             connection: client.connection,
@@ -108,9 +109,9 @@ impl PopService {
         }
         if poll.attempt_id.is_some() {
             // Nobody waits for the answer of a request that was repeated.
-            let superseded = self
-                .polls
-                .take(&topic_group, &|other| other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue));
+            let superseded = self.polls.take(&topic_group, &|other| {
+                other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue)
+            });
             cx.effects.extend(superseded.iter().map(|poll| empty_response(poll, cx.turn)));
         }
         self.polls.add(&topic_group, poll);
@@ -142,7 +143,8 @@ impl PopService {
         let header = PollingInfoRequest::decode(&command.ext)?;
         let (topic_group, ..) = check_readable(header.topic, header.consumer_group, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
-        let polls = self.polls.iter_for(&topic_group).filter(|poll| poll.kind == PollKind::Pop && poll.queue == queue).count();
+        let polls =
+            self.polls.iter_for(&topic_group).filter(|poll| poll.kind == PollKind::Pop && poll.queue == queue).count();
         let mut response = ok();
         PollingInfoResponse { polling_num: i32::try_from(polls).unwrap_or(i32::MAX) }.encode(&mut response.ext);
         Ok(response)

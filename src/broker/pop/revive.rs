@@ -9,22 +9,24 @@ use smallvec::{SmallVec, smallvec};
 
 use super::PopEffect;
 use super::reader::read_leased;
-use super::service::{RETRY_MILLIS, PopService};
+use super::service::{PopService, RETRY_MILLIS};
 use super::timer_records::to_timer_message;
-use super::{Context, ScanOutput, BrokerProgress, PopScanResult, AppendPurpose};
+use super::{AppendPurpose, BrokerProgress, Context, PopScanResult, ScanOutput};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::filter::retry;
-use crate::broker::pop::inflight::{Checkpoint, CheckpointId, GroupQueue, Lease, LeaseTable, Phase, RevivePosition, records};
+use crate::broker::pop::inflight::{
+    Checkpoint, CheckpointId, GroupQueue, Lease, LeaseTable, Phase, RevivePosition, records,
+};
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::{Appended, NewMessage, ReadMode, ReadError, View};
+use crate::store::{Appended, NewMessage, ReadError, ReadMode, View};
 
 /// Checkpoints whose time one turn ends at most.
 const EXPIRIES_MAX: usize = 1_024;
@@ -125,7 +127,10 @@ impl PopService {
                 .into_iter()
                 .for_each(|message| self.copy(message, cx));
         }
-        if !self.can_write || self.is_stopping || self.revive_state.is_reading || cx.turn.time.steady < self.revive_state.not_before
+        if !self.can_write
+            || self.is_stopping
+            || self.revive_state.is_reading
+            || cx.turn.time.steady < self.revive_state.not_before
         {
             return;
         }
@@ -137,7 +142,12 @@ impl PopService {
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
             let leases = leases.iter().filter(|lease| is_expired || lease.physical_offset < expiring_before);
-            wanted.extend(leases.map(|lease| MessageToCopy { id, queue: key.queue.clone(), lease: *lease, record: None }));
+            wanted.extend(leases.map(|lease| MessageToCopy {
+                id,
+                queue: key.queue.clone(),
+                lease: *lease,
+                record: None,
+            }));
             if wanted.len() >= COPIES_MAX {
                 break;
             }
@@ -151,8 +161,9 @@ impl PopService {
     /// Keeps the list of endangered checkpoints up; returns before which place retention wants the log.
     fn find_near_retention(&mut self, turn: &Turn) -> PhysicalOffset {
         let expiring_before = turn.view.expiring_before().unwrap_or_default();
-        let is_near_retention =
-            |id: &CheckpointId| self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before);
+        let is_near_retention = |id: &CheckpointId| {
+            self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
+        };
         let ReviveState { near_retention, next_search, .. } = &mut self.revive_state;
         while near_retention.pop_front_if(|id| !is_near_retention(id)).is_some() {}
         if expiring_before.0 > 0 && near_retention.is_empty() && turn.time.steady >= *next_search {
@@ -164,7 +175,9 @@ impl PopService {
 
     fn copy(&mut self, MessageToCopy { id, queue, lease, record }: MessageToCopy, cx: &mut Context<'_>) {
         // It may have been acknowledged or extended while it was read.
-        let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else { return };
+        let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
+            return;
+        };
         // A reset of some queues does not know which retries in flight come from them. A copy would count as a new retry.
         let filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &queue.topic_group);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
@@ -220,7 +233,13 @@ impl PopService {
     }
 
     /// The copy of a message is in the topic of kept ones, or not.
-    pub fn on_kept_copy_appended(&mut self, id: CheckpointId, lease: Lease, result: Result<Appended, Error>, cx: &Context<'_>) {
+    pub fn on_kept_copy_appended(
+        &mut self,
+        id: CheckpointId,
+        lease: Lease,
+        result: Result<Appended, Error>,
+        cx: &Context<'_>,
+    ) {
         let Some(queue) = self.leases.get(id).map(|checkpoint| checkpoint.key.queue.clone()) else { return };
         let appended = match result {
             Ok(appended) => appended,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::PopEffect;
-use super::service::{RETRY_MILLIS, PopService};
+use super::service::{PopService, RETRY_MILLIS};
 use super::timer_records::TimerOrigin;
-use super::{Context, ScanOutput, PopScanResult};
+use super::{Context, PopScanResult, ScanOutput};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
@@ -17,7 +17,7 @@ use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::{Arrival, ReadMode, ReadError, ScanLimit, View};
+use crate::store::{Arrival, ReadError, ReadMode, ScanLimit, View};
 
 /// New checkpoints all go to one queue, so they have one order. Java uses `reviveQueueNum` of them.
 pub(super) const NATIVE_REVIVE_QUEUE: QueueId = QueueId(0);
@@ -109,7 +109,9 @@ impl ReviveLog {
     /// From where on each queue is needed.
     pub fn replay_starts(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
-        let replay_start = |queue, progress: &QueueProgress| leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset);
+        let replay_start = |queue, progress: &QueueProgress| {
+            leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset)
+        };
         self.queues.iter().map(|(queue, progress)| (*queue, replay_start(*queue, progress))).collect()
     }
 
@@ -123,7 +125,8 @@ impl ReviveLog {
 
     /// Whether the offsets leave any record of ours to be read.
     pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
-        self.committed_replay_start(NATIVE_REVIVE_QUEUE, offsets) < view.queue_range(&self.topic_group.topic, NATIVE_REVIVE_QUEUE).max
+        self.committed_replay_start(NATIVE_REVIVE_QUEUE, offsets)
+            < view.queue_range(&self.topic_group.topic, NATIVE_REVIVE_QUEUE).max
     }
 
     fn committed_replay_start(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
@@ -131,13 +134,21 @@ impl ReviveLog {
     }
 
     fn commit_replay_start(&self, queue: QueueId, replay_start: QueueOffset, cx: &mut Context<'_>) {
-        cx.offsets.commit(cx.turn.time.wall, &self.topic_group.topic, &self.topic_group.group, queue, replay_start + -1);
+        cx.offsets.commit(
+            cx.turn.time.wall,
+            &self.topic_group.topic,
+            &self.topic_group.group,
+            queue,
+            replay_start + -1,
+        );
     }
 
     fn open(&mut self, cx: &mut Context<'_>) {
         for queue in (0..REVIVE_QUEUES_MAX).map(QueueId) {
-            let (replay_start, end) =
-                (self.committed_replay_start(queue, cx.offsets), cx.turn.view.queue_range(&self.topic_group.topic, queue).max);
+            let (replay_start, end) = (
+                self.committed_replay_start(queue, cx.offsets),
+                cx.turn.view.queue_range(&self.topic_group.topic, queue).max,
+            );
             // The offsets are those of a longer log; what is written from here on must not count as done with.
             if replay_start > end && !cx.turn.is_slave() {
                 self.commit_replay_start(queue, end, cx);
@@ -155,7 +166,10 @@ impl PopService {
         if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
             self.revive_log.open(cx);
         }
-        if self.revive_log.awaited_dispatch.is_some() || self.revive_log.is_reading || cx.turn.time.steady < self.revive_log.not_before {
+        if self.revive_log.awaited_dispatch.is_some()
+            || self.revive_log.is_reading
+            || cx.turn.time.steady < self.revive_log.not_before
+        {
             return;
         }
         if let Some(from) = self.revive_log.most_unread() {
@@ -186,7 +200,8 @@ impl PopService {
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
             // The tenure has written them itself.
-            ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. } if self.is_loaded && self.can_write => {}
+            ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
+                if self.is_loaded && self.can_write => {}
             ReviveRecord::Reset(_) if self.is_loaded => {}
             ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
             ReviveRecord::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
@@ -200,7 +215,11 @@ impl PopService {
             }
             ReviveRecord::Ack { queue, pop_time, offsets } => {
                 for offset in offsets {
-                    if self.leases.find(&queue, offset).is_some_and(|(_, existing, _)| existing.key.pop_time == pop_time) {
+                    if self
+                        .leases
+                        .find(&queue, offset)
+                        .is_some_and(|(_, existing, _)| existing.key.pop_time == pop_time)
+                    {
                         self.leases.release(&queue, offset);
                     } else if let Some(timer_origin) = timer_origin {
                         self.keep_early_ack((queue.clone(), pop_time, offset), timer_origin, cx.turn);
@@ -251,7 +270,12 @@ struct ReadReviveBatch {
 }
 
 impl ReadReviveBatch {
-    fn event(&self, next: QueueOffset, records: Vec<(ReviveRecord, Option<TimerOrigin>)>, read_error: Option<String>) -> Event {
+    fn event(
+        &self,
+        next: QueueOffset,
+        records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
+        read_error: Option<String>,
+    ) -> Event {
         let found = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
         Event::Pop(PopScanResult { service_id: self.service_id, output: found })
     }

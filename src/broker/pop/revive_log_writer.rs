@@ -8,12 +8,12 @@ use super::PopEffect;
 use super::revive_log_reader::NATIVE_REVIVE_QUEUE;
 use super::service::PopService;
 use super::timer_records::to_timer_message;
-use super::{Context, AppendPurpose, PopAppendTag};
+use super::{AppendPurpose, Context, PopAppendTag};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::RequestId;
 use crate::broker::pop::inflight::records;
 use crate::broker::pop::inflight::records::RecordBuilder;
-use crate::broker::pop::inflight::{Checkpoint, CheckpointId, GroupQueue, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
@@ -77,8 +77,7 @@ impl Journal {
             false => ended.key == key && ended.options == options,
         };
         let candidate = self.ended.iter_mut().rev().take(ACK_MERGE_WINDOW).find(is_candidate);
-        match candidate
-            .filter(|ended| ended.key == key && ended.options == options && ended.offsets.len() < BATCH_MAX)
+        match candidate.filter(|ended| ended.key == key && ended.options == options && ended.offsets.len() < BATCH_MAX)
         {
             Some(ended) => ended.offsets.push(offset),
             None => self.ended.push(PendingAck { key, offsets: smallvec![offset], options }),
@@ -120,7 +119,8 @@ impl PopService {
             if key.pop_time < self.started_at && !key.is_ordered {
                 self.timer_records.mark_finished(&key, offset);
             }
-            let options = AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
+            let options =
+                AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
             self.journal.ended(key, offset, options);
             self.revive_log.needs_commit = true;
         }
@@ -128,13 +128,16 @@ impl PopService {
 
     /// Writes a checkpoint again, so that its older records are not needed.
     pub fn rewrite_checkpoint(&mut self, id: CheckpointId) {
-        self.leases.update(id, |checkpoint| checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue)));
+        self.leases.update(id, |checkpoint| {
+            checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue))
+        });
         self.journal.checkpoints.entry(id).or_insert(false);
     }
 
     pub fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
-        let before = self.revive_log.next_offset(NATIVE_REVIVE_QUEUE) + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
+        let before = self.revive_log.next_offset(NATIVE_REVIVE_QUEUE)
+            + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
         for _ in 0..REWRITES_MAX {
             match self.leases.oldest_in_revive_queue(NATIVE_REVIVE_QUEUE) {
                 Some((offset, id)) if self.can_write && offset < before => self.rewrite_checkpoint(id),
@@ -162,7 +165,8 @@ impl PopService {
     /// Checkpoints come before acks: a log that ends between the two of an extension still has the message in flight.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let writer = self.writer(cx.turn);
-        let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(NATIVE_REVIVE_QUEUE, queue)).collect();
+        let mut records: Vec<_> =
+            self.journal.resets.iter().map(|queue| writer.reset(NATIVE_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, next) in self.unwritten_checkpoints().into_iter().rev() {
             records.push(writer.checkpoint(checkpoint, next));
             if !checkpoint.is_ack_deferred {
@@ -188,7 +192,8 @@ impl PopService {
     /// The checkpoints of the journal, newest first: whether each is new, and where its group goes on if the log ends behind it. That is
     /// before the messages of those that follow, which nothing else would bring back.
     fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
-        let existing = self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
+        let existing =
+            self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
         let mut next_by_queue = BTreeMap::new();
         let with_next = existing.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
             let queue = &checkpoint.key.queue;

@@ -9,14 +9,14 @@ use super::revive::ReviveState;
 use super::revive_log_reader::ReviveLog;
 use super::revive_log_writer::Journal;
 use super::timer_records::TimerRecords;
-use super::{Context, DeferredRequest, ScanOutput, AdminChange, PopState, BrokerProgress};
+use super::{AdminChange, BrokerProgress, Context, DeferredRequest, PopState, ScanOutput};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::offset_commit;
 use crate::broker::pop::inflight::offset_commit::OffsetCommits;
-use crate::broker::pop::inflight::{LeaseTable, CheckpointKey};
+use crate::broker::pop::inflight::{CheckpointKey, LeaseTable};
 use crate::broker::pop::requests::empty_response;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::remoting::ConnectionId;
@@ -97,13 +97,22 @@ impl PopService {
                 for connection in connections {
                     self.congested.entry(connection).or_default();
                 }
-                self.read_results.push(ReadResult { topic_group, initial_offsets: Vec::new(), batches: Ok(Vec::new()) });
+                self.read_results.push(ReadResult {
+                    topic_group,
+                    initial_offsets: Vec::new(),
+                    batches: Ok(Vec::new()),
+                });
             }
             ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.turn),
         }
     }
 
-    pub fn run_maintenance(&mut self, admin_changes: &mut Vec<AdminChange>, progress: BrokerProgress, cx: &mut Context<'_>) {
+    pub fn run_maintenance(
+        &mut self,
+        admin_changes: &mut Vec<AdminChange>,
+        progress: BrokerProgress,
+        cx: &mut Context<'_>,
+    ) {
         for change in admin_changes.drain(..) {
             self.apply_admin_change(&change, cx);
         }
@@ -193,7 +202,12 @@ impl PopState {
     }
 
     /// The polls of a connection that has ended take no more messages.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+    pub fn on_connection_closed(
+        &mut self,
+        connection: ConnectionId,
+        turn: &Turn,
+        effects: &mut dyn Effects<PopEffect>,
+    ) {
         if let Some(service) = &mut self.service {
             let polls = service.polls.take_all(&|poll| poll.connection == connection);
             effects.extend(polls.iter().map(|poll| empty_response(poll, turn)));
@@ -234,7 +248,10 @@ impl PopState {
     pub fn stop_service(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         self.begin_shutdown(turn, effects);
         let loses_state = |service: &PopService| !service.can_write && !service.is_handed_over;
-        if self.service.as_deref().is_some_and(|service| loses_state(service) && !service.leases.checkpoints().is_empty())
+        if self
+            .service
+            .as_deref()
+            .is_some_and(|service| loses_state(service) && !service.leases.checkpoints().is_empty())
         {
             tracing::warn!(broker = %turn.identity,
                 "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
@@ -249,7 +266,10 @@ impl PopState {
         let service = self.service.as_ref().and_then(|service| service.next_deadline());
         let deferred = self.deferred_requests.front().map(|deferred| deferred.deadline);
         let admin_changes = (self.leases().is_some() && !self.admin_changes.is_empty()).then_some(Moment(0));
-        [service, self.paused_until, deferred, admin_changes, self.admin_responses.next_deadline()].into_iter().flatten().min()
+        [service, self.paused_until, deferred, admin_changes, self.admin_responses.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(super) fn service_by_id(&mut self, id: u64) -> Option<&mut PopService> {
@@ -275,8 +295,10 @@ impl PopState {
         while let Some(DeferredRequest { to, client, command, .. }) =
             self.deferred_requests.pop_front_if(|deferred| is_loaded || deferred.deadline <= now)
         {
-            let result =
-                service.as_mut().ok_or_else(not_loaded).and_then(|service| service.handle_request(to, &client, &command, cx));
+            let result = service
+                .as_mut()
+                .ok_or_else(not_loaded)
+                .and_then(|service| service.handle_request(to, &client, &command, cx));
             cx.effects.extend(result.err().map(|error| PopEffect::Reply { to, response: error.to_response() }));
         }
     }

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use super::revive_log_reader::REVIVE_QUEUES_MAX;
 use super::revive_log_writer::AckOptions;
 use super::service::PopService;
-use super::{Context, BrokerProgress};
+use super::{BrokerProgress, Context};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::internal_messages::schedule_as_timer;
-use crate::broker::pop::inflight::{Checkpoint, GroupQueue, RevivePosition, CheckpointKey};
+use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, RevivePosition};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
@@ -75,7 +75,12 @@ impl TimerRecords {
 
 impl PopService {
     /// Keeps an ack from a timer whose checkpoint is not known.
-    pub fn keep_early_ack(&mut self, ack_id: (GroupQueue, Millis, QueueOffset), timer_origin: TimerOrigin, turn: &Turn) {
+    pub fn keep_early_ack(
+        &mut self,
+        ack_id: (GroupQueue, Millis, QueueOffset),
+        timer_origin: TimerOrigin,
+        turn: &Turn,
+    ) {
         if self.timer_records.early_acks.len() < EARLY_ACKS_MAX {
             self.timer_records.early_acks.entry(ack_id).or_insert(timer_origin);
         } else if !std::mem::replace(&mut self.timer_records.has_overflowed, true) {
@@ -88,7 +93,8 @@ impl PopService {
     pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
         // The table has every lease that this tenure has made, so its own twins add nothing.
-        let is_own_twin = !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
+        let is_own_twin =
+            !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
         checkpoint.leases.retain(|lease| {
             let is_acked = self.timer_records.early_acks.contains_key(&(key.queue.clone(), key.pop_time, lease.offset));
             if is_acked {
@@ -101,7 +107,10 @@ impl PopService {
 
     /// Forgets the early acks before which no timer is left.
     pub fn forget_early_acks(&mut self, progress: BrokerProgress) {
-        let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min() else { return };
+        let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min()
+        else {
+            return;
+        };
         if self.has_all_acks_until(oldest, progress) {
             let existing = self.revive_state.acks_complete_until;
             self.timer_records.early_acks.retain(|_, timer_origin| timer_origin.stored_at > existing);
@@ -120,7 +129,11 @@ impl PopService {
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
             self.timer_records.mark_finished(handle_key, offset);
-            self.journal.ended(handle_key.clone(), offset, AckOptions { needs_timer_ack: true, counts_in_metrics: false });
+            self.journal.ended(
+                handle_key.clone(),
+                offset,
+                AckOptions { needs_timer_ack: true, counts_in_metrics: false },
+            );
         }
         may_be_in_timer
     }
@@ -128,7 +141,10 @@ impl PopService {
     /// Whether a checkpoint may be in a timer, or on its way from there into the table.
     fn may_have_timed_checkpoints(&self, turn: &Turn) -> bool {
         let has_had_timers = turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
-        let wheel_metrics = turn.view.timer_metrics().filter(|wheel| wheel.sampled_at.wall >= self.started_at && wheel.enqueue_lag == 0);
+        let wheel_metrics = turn
+            .view
+            .timer_metrics()
+            .filter(|wheel| wheel.sampled_at.wall >= self.started_at && wheel.enqueue_lag == 0);
         let may_wait = wheel_metrics.is_none_or(|wheel| {
             wheel.for_topics(std::iter::once(self.revive_log.topic())).any(|(_, timers)| timers.waiting > 0)
         });

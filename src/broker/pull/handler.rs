@@ -132,7 +132,8 @@ impl Core {
             return Ok((codes.map_or(TagFilter::All, TagFilter::codes), None));
         }
         let consumer_group = self.clients.consumers.get(group);
-        let consumer_group = consumer_group.ok_or_else(|| Error::SubscriptionGroupUnknown { group: group.to_owned() })?;
+        let consumer_group =
+            consumer_group.ok_or_else(|| Error::SubscriptionGroupUnknown { group: group.to_owned() })?;
         if !settings.consume_broadcast_enable && consumer_group.message_model == MessageModel::Broadcasting {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
@@ -144,8 +145,10 @@ impl Core {
         let subscription =
             subscription.ok_or_else(|| Error::SubscriptionNotExist { group: group(), topic: topic() })?;
         if subscription.sub_version < header.sub_version {
-            let last_heartbeat = consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
-            let within_grace_period = last_heartbeat.is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
+            let last_heartbeat =
+                consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
+            let within_grace_period = last_heartbeat
+                .is_some_and(|last_heartbeat| self.turn.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
             // Clients do not check properties again.
             if within_grace_period || (by_properties && !filter::is_tag_type(Some(kind))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
@@ -323,7 +326,8 @@ impl PullOutcome {
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
         let BrokerSuggestion { hot_read_broker: recent, cold_read_broker: old, slave, may_lag: lags } = pull.suggestion;
         let code = response_code(read.status, pull.from);
-        let mut outcome = PullOutcome { code, suggested_broker: if read.is_cold { old } else { recent }, next: read.next };
+        let mut outcome =
+            PullOutcome { code, suggested_broker: if read.is_cold { old } else { recent }, next: read.next };
         if lags && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
             (outcome.code, outcome.next) = (response::PULL_NOT_FOUND, pull.from);
         }
@@ -392,9 +396,12 @@ mod tests {
     use crate::broker::testing::Bench;
     use crate::protocol::ids::QueueId;
 
-    const MASTER_ONLINE: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: true, corrects_offsets: false });
-    const MASTER_OFFLINE: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: false, corrects_offsets: false });
-    const CORRECTS_OFFSETS: Option<SlavePullPolicy> = Some(SlavePullPolicy { master_online: false, corrects_offsets: true });
+    const MASTER_ONLINE: Option<SlavePullPolicy> =
+        Some(SlavePullPolicy { master_online: true, corrects_offsets: false });
+    const MASTER_OFFLINE: Option<SlavePullPolicy> =
+        Some(SlavePullPolicy { master_online: false, corrects_offsets: false });
+    const CORRECTS_OFFSETS: Option<SlavePullPolicy> =
+        Some(SlavePullPolicy { master_online: false, corrects_offsets: true });
 
     /// A pull from 5, with `slaveReadEnable` of a group that has the ids 0 and 2.
     fn pull(slave: Option<SlavePullPolicy>, lags: bool) -> Pull {
@@ -448,7 +455,8 @@ mod tests {
         (core.ha.log, _) = crate::quorum::testing::single_voter_leader(bench.now.steady);
         core.raft_event(bench.now.wall, crate::raft::Event::DiskFailed { reason: String::new() }, &mut Vec::new());
         let status = GetStatus::NoMessageInQueue;
-        let read = ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
+        let read =
+            ReadResult { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, is_cold: false };
         on_empty_pull(
             &mut core.consumption,
             &core.ha,

@@ -118,7 +118,8 @@ fn the_response_code_depends_on_the_requested_offset() {
     bench.produce("t", 0, "two", "TAGS\u{1}a\u{2}");
     let mut check = |from: &str, sys_flag: &str, code: i32, remark: &str, next: &str, messages: bool| {
         let response = pull(&mut bench, from, sys_flag);
-        let got = (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"), !response.body.is_empty());
+        let got =
+            (response.code, response.remark.as_deref(), response.ext.get("nextBeginOffset"), !response.body.is_empty());
         assert_eq!(got, (code, Some(remark), Some(next), messages), "{from}");
     };
     check("0", "0", 0, "FOUND", "2", true);

@@ -59,9 +59,7 @@ impl Core {
             request::EXCHANGE_BROKER_HA_INFO => {
                 Ok(exchange_ha_info(&mut self.ha, &mut self.responses, &self.turn, command, actions)?.into())
             }
-            request::RESET_MASTER_FLUSH_OFFSET => {
-                Ok(self.ha.reset_master_flush_offset(&self.turn, command)?.into())
-            }
+            request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.turn, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache(&self.turn).into()),
             request::GET_BROKER_CONFIG => Ok(self.get_config().into()),

@@ -18,7 +18,7 @@ use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
-use crate::protocol::requests::{Requirement, Port};
+use crate::protocol::requests::{Port, Requirement};
 
 use super::admin::handler::query_message::{Query, query};
 use super::engine::action::Action;
@@ -161,9 +161,7 @@ impl Core {
             }
             request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumption, &self.turn, command),
             request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&self.clients, command),
-            request::UNLOCK_BATCH_MQ => {
-                unlock_queues(&mut self.clients, &self.ha, &self.turn, command, actions)
-            }
+            request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.turn, command, actions),
             _ => return self.dispatch_admin(now, to, client, command, actions),
         };
         Ok(response?.into())

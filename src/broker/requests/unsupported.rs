@@ -59,7 +59,8 @@ pub(crate) fn unsupported_code_error(code: i32) -> Error {
 pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
     let store = &turn.config.store;
     let topics_with_attribute = |name: &str, value: &str| {
-        let matching = topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
+        let matching =
+            topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
         matching.map(|(topic, _)| topic.to_string()).collect()
     };
     let non_empty_topics = |predicate: fn(&str) -> bool| {
@@ -67,10 +68,16 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
             let range = turn.view.queue_range(topic, QueueId(0));
             range.min < range.max
         };
-        turn.view.topics().iter().filter(|topic| predicate(topic) && has_messages(topic)).map(ToString::to_string).collect()
+        turn.view
+            .topics()
+            .iter()
+            .filter(|topic| predicate(topic) && has_messages(topic))
+            .map(ToString::to_string)
+            .collect()
     };
-    let mappings =
-        disk.exists(&store.config_dir().join(STATIC_TOPICS_FILE)).then(|| disk.read(&store.config_dir().join(STATIC_TOPICS_FILE)).ok());
+    let mappings = disk
+        .exists(&store.config_dir().join(STATIC_TOPICS_FILE))
+        .then(|| disk.read(&store.config_dir().join(STATIC_TOPICS_FILE)).ok());
     let mut found: Vec<(Vec<String>, &str)> = vec![
         (
             mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
@@ -164,7 +171,9 @@ mod tests {
             let java =
                 TimerCheckpoint { master_queue_offset, last_read: bench.now.wall.plus(later), ..Default::default() };
             std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java.encode()).unwrap();
-            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn).concat().contains("timerRocksDBEnable")
+            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn)
+                .concat()
+                .contains("timerRocksDBEnable")
         });
         assert_eq!(warnings, [true, false, false]);
     }
@@ -180,9 +189,16 @@ mod tests {
         };
         write_file("rocksdbstore/IDENTITY", "");
         write_file("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{}}"#);
-        assert_eq!(unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn), [""; 0], "what every Java store has");
+        assert_eq!(
+            unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn),
+            [""; 0],
+            "what every Java store has"
+        );
         write_file("kvStore/IDENTITY", "");
-        write_file("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{"fixed":{"hostedQueues":{0:[]}}}}"#);
+        write_file(
+            "config/topicQueueMapping.json",
+            r#"{"topicQueueMappingInfoMap":{"fixed":{"hostedQueues":{0:[]}}}}"#,
+        );
         let attributes = [("cleanup.policy".to_owned(), "COMPACTION".to_owned())].into();
         core.metadata
             .topics

@@ -19,7 +19,7 @@ use crate::remoting::LazyResponse;
 
 use super::slave_sync_waiters::Revisions;
 use super::waiters::{Deadlines, Durability, DurabilityTimeout};
-use super::{ResponseGate, GatedResponse, ChangeKind, AwaitingDurability};
+use super::{AwaitingDurability, ChangeKind, GatedResponse, ResponseGate};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -57,9 +57,19 @@ impl Core {
             ResponseGate::Stored { durability, .. } if durability.is_immediate() => {
                 self.respond_when_slaves_synced(ChangeKind::Message, to, response, actions);
             }
-            ResponseGate::Stored { durability, end } => self.wait_for_log(durability, end, AwaitingDurability { to, response, appended_at: since, is_best_effort: false }),
-            ResponseGate::BestEffort { durability, end } => self.wait_for_log(durability, end, AwaitingDurability { to, response, appended_at: since, is_best_effort: true }),
-            ResponseGate::MetadataChanged(file) => self.respond_when_slaves_synced(ChangeKind::Metadata(file), to, response, actions),
+            ResponseGate::Stored { durability, end } => self.wait_for_log(
+                durability,
+                end,
+                AwaitingDurability { to, response, appended_at: since, is_best_effort: false },
+            ),
+            ResponseGate::BestEffort { durability, end } => self.wait_for_log(
+                durability,
+                end,
+                AwaitingDurability { to, response, appended_at: since, is_best_effort: true },
+            ),
+            ResponseGate::MetadataChanged(file) => {
+                self.respond_when_slaves_synced(ChangeKind::Metadata(file), to, response, actions)
+            }
         }
     }
 
@@ -77,7 +87,11 @@ impl Core {
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
         }
-        self.respond(to, GatedResponse { response: response.build(), gate: ResponseGate::Stored { durability, end } }, actions);
+        self.respond(
+            to,
+            GatedResponse { response: response.build(), gate: ResponseGate::Stored { durability, end } },
+            actions,
+        );
     }
 
     fn wait_for_log(&mut self, durability: Durability, end: PhysicalOffset, waiting: AwaitingDurability) {
@@ -114,7 +128,9 @@ impl Core {
     /// Those whose log place was not safe in time are told so.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
         let steady = self.turn.time.steady;
-        for (timeout, AwaitingDurability { to, response, appended_at: since, is_best_effort: is_note }) in self.responses.waiters.expired(steady) {
+        for (timeout, AwaitingDurability { to, response, appended_at: since, is_best_effort: is_note }) in
+            self.responses.waiters.expired(steady)
+        {
             self.stats.record_put_latency_millis(steady.since(since));
             let response = match timeout {
                 DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_note => response,
@@ -147,11 +163,19 @@ impl Core {
     }
 
     /// Answers when as many slaves as a message waits for have the tables of now.
-    fn respond_when_slaves_synced(&mut self, change: ChangeKind, to: RequestId, response: Command, actions: &mut Vec<Action>) {
+    fn respond_when_slaves_synced(
+        &mut self,
+        change: ChangeKind,
+        to: RequestId,
+        response: Command,
+        actions: &mut Vec<Action>,
+    ) {
         if self.ha.log.member.is_some() {
             return match change {
                 ChangeKind::Message => actions.push(Action::Reply { to, response }),
-                ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => self.metadata.uncommitted.defer_response(to, response),
+                ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => {
+                    self.metadata.uncommitted.defer_response(to, response)
+                }
                 ChangeKind::Metadata(_) => self.respond_when_persisted(change, to, response, actions),
             };
         }
@@ -162,7 +186,8 @@ impl Core {
             return self.respond_when_persisted(change, to, response, actions);
         }
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
-        let timeout = if change == ChangeKind::Message { timeout } else { timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX) };
+        let timeout =
+            if change == ChangeKind::Message { timeout } else { timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX) };
         self.responses.slave_sync.wait(slaves, current, self.turn.time.steady.plus(timeout), (to, change, response));
     }
 
@@ -184,7 +209,13 @@ impl Core {
     }
 
     /// Answers when the tables are in their files: a change when it is on disk, or with the reason why it is not.
-    fn respond_when_persisted(&mut self, change: ChangeKind, to: RequestId, response: Command, actions: &mut Vec<Action>) {
+    fn respond_when_persisted(
+        &mut self,
+        change: ChangeKind,
+        to: RequestId,
+        response: Command,
+        actions: &mut Vec<Action>,
+    ) {
         let ready = match change {
             ChangeKind::Message => {
                 let is_dirty = self.metadata.topics.is_dirty();
@@ -228,7 +259,8 @@ impl Core {
 
     /// When somebody has waited long enough.
     pub(crate) fn next_response_deadline(&self) -> Option<Moment> {
-        let (log, tables) = (self.responses.waiters.next_deadline(), self.responses.slave_sync.next_deadline(self.revisions()));
+        let (log, tables) =
+            (self.responses.waiters.next_deadline(), self.responses.slave_sync.next_deadline(self.revisions()));
         log.into_iter().chain(tables).min()
     }
 }
@@ -243,7 +275,10 @@ pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Com
             let is_durable = (!durability.flush || end <= turn.view.flushed())
                 && (durability.replicas == 0 || end <= leadership.replicated_offset(durability.replicas))
                 && (!durability.commit || core.responses.waiters.is_committed(end));
-            GatedResponse { response, gate: if is_durable { ResponseGate::Immediate } else { ResponseGate::Stored { durability, end } } }
+            GatedResponse {
+                response,
+                gate: if is_durable { ResponseGate::Immediate } else { ResponseGate::Stored { durability, end } },
+            }
         }
         Err(error) => error.to_response().into(),
     };

@@ -83,7 +83,11 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
 impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// A slave has these tables and wants to know when there are others; `false` when it is to be answered at once.
     pub fn watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
-        let known = self.slaves.entry(slave).or_insert(SlaveProgress { revisions, last_contact: now, last_notified: Moment(i64::MIN) });
+        let known = self.slaves.entry(slave).or_insert(SlaveProgress {
+            revisions,
+            last_contact: now,
+            last_notified: Moment(i64::MIN),
+        });
         (known.revisions, known.last_contact) = (revisions, now);
         if self.watches.len() >= WATCHES_MAX {
             return false;
@@ -144,7 +148,11 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         if self.slaves.len() < WATCHES_MAX {
             self.slaves
                 .entry(slave)
-                .or_insert(SlaveProgress { revisions: Revisions::default(), last_contact: now, last_notified: Moment(i64::MIN) })
+                .or_insert(SlaveProgress {
+                    revisions: Revisions::default(),
+                    last_contact: now,
+                    last_notified: Moment(i64::MIN),
+                })
                 .last_contact = now;
         }
     }
@@ -152,9 +160,9 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Whether a slave is known not to have these topics and groups.
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
-        self.slaves
-            .get(&slave)
-            .is_some_and(|slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.covers(revisions))
+        self.slaves.get(&slave).is_some_and(|slave| {
+            now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.covers(revisions)
+        })
     }
 
     /// The master is none any more: the answers that have waited in vain.
@@ -193,7 +201,9 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     #[must_use]
     pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
         let watch = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
-            Some(slave) if watch.seen != current => slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline),
+            Some(slave) if watch.seen != current => {
+                slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline)
+            }
             _ => watch.deadline,
         };
         let watches = self.watches.iter().map(watch);

@@ -85,7 +85,14 @@ impl<T> Default for DurabilityWaiters<T> {
 
 impl<T> DurabilityWaiters<T> {
     /// Waits for everything below `end`; `held` is up to where so many followers hold the log now.
-    pub fn push(&mut self, durability: Durability, end: PhysicalOffset, deadlines: Deadlines, replicated: PhysicalOffset, response: T) {
+    pub fn push(
+        &mut self,
+        durability: Durability,
+        end: PhysicalOffset,
+        deadlines: Deadlines,
+        replicated: PhysicalOffset,
+        response: T,
+    ) {
         assert!(!durability.is_immediate(), "whoever waits for nothing is answered");
         let lane = self.lanes.entry(durability).or_insert_with(|| Lane { queue: VecDeque::new(), replicated });
         lane.replicated = replicated;
@@ -268,7 +275,10 @@ mod tests {
         }
         assert_eq!(waiters.on_replicated(|_| PhysicalOffset(10)), vec![]);
         assert_eq!(waiters.next_deadline(), Some(Moment(5)));
-        assert_eq!(waiters.expired(Moment(5)), vec![(DurabilityTimeout::Replicas, 'b'), (DurabilityTimeout::Replicas, 'c')]);
+        assert_eq!(
+            waiters.expired(Moment(5)),
+            vec![(DurabilityTimeout::Replicas, 'b'), (DurabilityTimeout::Replicas, 'c')]
+        );
         assert_eq!(waiters.next_deadline(), Some(Moment(9)));
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(19, 15), PhysicalOffset(10), 'd');
         assert_eq!(waiters.expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
@@ -286,7 +296,10 @@ mod tests {
         assert_eq!(waiters.committed(PhysicalOffset(10)), vec!['a']);
         assert_eq!(waiters.next_deadline(), Some(Moment(4)));
         assert_eq!(waiters.expired(Moment(3)), vec![]);
-        assert_eq!(waiters.expired(Moment(4)), vec![(DurabilityTimeout::Commit, 'b'), (DurabilityTimeout::Commit, 'c')]);
+        assert_eq!(
+            waiters.expired(Moment(4)),
+            vec![(DurabilityTimeout::Commit, 'b'), (DurabilityTimeout::Commit, 'c')]
+        );
         assert!(waiters.is_empty());
     }
 }

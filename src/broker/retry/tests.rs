@@ -15,8 +15,14 @@ fn send_back(bench: &mut Bench, level: &str) -> i32 {
 }
 
 /// Sends the longest property `v` that the broker accepts, less `spare` bytes, and returns it.
-fn send_with_full_properties(bench: &mut Bench, topic: &str, spare: usize, extra_properties: &[(&str, &str)]) -> String {
-    let properties_with = |value: &str| properties::from_pairs([("v", value)].into_iter().chain(extra_properties.iter().copied()));
+fn send_with_full_properties(
+    bench: &mut Bench,
+    topic: &str,
+    spare: usize,
+    extra_properties: &[(&str, &str)],
+) -> String {
+    let properties_with =
+        |value: &str| properties::from_pairs([("v", value)].into_iter().chain(extra_properties.iter().copied()));
     let mut value = "v".repeat(properties::LENGTH_MAX);
     let refusal = bench.produce(topic, 0, "full", &properties_with(&value)).remark.unwrap();
     let size: usize = refusal.split(' ').find_map(|word| word.parse().ok()).unwrap();

@@ -20,8 +20,8 @@ use crate::broker::ha::controller_mode::ReplicaStatus;
 use crate::broker::ha::dledger::RaftStatus;
 use crate::broker::ha::member_group::Presence;
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
-use crate::broker::metrics::collector::{SnapshotStart, MetricsCollector};
-use crate::broker::metrics::snapshot::{SnapshotCursor, SnapshotChunk};
+use crate::broker::metrics::collector::{MetricsCollector, SnapshotStart};
+use crate::broker::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
 use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::send::handler::fast_path::PlainSend;
 
@@ -98,11 +98,27 @@ impl Handle {
         mailbox: Sender<MailboxRequest>,
         (control, missed_closes): (Sender<Control>, Arc<AtomicBool>),
         mailbox_limit: usize,
-        (stages, raft_events, replication_status): (Arc<StageMetrics>, Sender<raft::Event>, watch::Receiver<Option<CatchUpStatus>>),
+        (stages, raft_events, replication_status): (
+            Arc<StageMetrics>,
+            Sender<raft::Event>,
+            watch::Receiver<Option<CatchUpStatus>>,
+        ),
         replica_status: watch::Receiver<Option<ReplicaStatus>>,
     ) -> Handle {
         let (rejected_requests, collector) = Default::default();
-        Handle { identity, mailbox, send_control: control, rejected_requests, missed_closes, mailbox_limit, stages, raft_events, replication_status, replica_status, collector }
+        Handle {
+            identity,
+            mailbox,
+            send_control: control,
+            rejected_requests,
+            missed_closes,
+            mailbox_limit,
+            stages,
+            raft_events,
+            replication_status,
+            replica_status,
+            collector,
+        }
     }
 
     /// Another member of its DLedger group says something. Without room it is dropped: it will be said again.
@@ -177,7 +193,8 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
-        if is_send(request.command.code) && request.reply.entered().is_some_and(|now| self.stages.is_write_stalled(now)) {
+        if is_send(request.command.code) && request.reply.entered().is_some_and(|now| self.stages.is_write_stalled(now))
+        {
             let reason =
                 "[REJECTREQUEST]system busy, start flow control for a while: the disk takes too long".to_owned();
             request.reply.respond(Error::FastFailure { reason }.to_response());

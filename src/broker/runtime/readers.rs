@@ -14,7 +14,7 @@ use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::topic_name;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
-use crate::store::{ReadBatch, GetStatus, ReadMode, ReadError, ReadRequest, View};
+use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
 
 use super::actor::Inbound;
 use crate::broker::admin::handler::query_message::Query;
@@ -315,7 +315,8 @@ fn read_subscribed(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<Read
         return search.read(view, &pull.topic, pull.queue, pull.from, pull.messages_max, read_mode);
     }
     let matches_tag = |code: i64| pull.tags.matches(code);
-    let filter: Option<&(dyn Fn(i64) -> bool + Sync)> = if pull.tags == TagFilter::All { None } else { Some(&matches_tag) };
+    let filter: Option<&(dyn Fn(i64) -> bool + Sync)> =
+        if pull.tags == TagFilter::All { None } else { Some(&matches_tag) };
     let request = ReadRequest {
         topic: &pull.topic,
         queue: pull.queue,

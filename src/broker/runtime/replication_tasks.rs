@@ -16,8 +16,8 @@ use crate::env::{Env, PoolShare, TaskKind};
 use crate::protocol::ids::BrokerId;
 use crate::remoting::Client;
 use crate::replication::LinkEvent;
-use crate::replication::following::{FollowerTask, LeaderEndpoint};
-use crate::replication::leading::LeaderTask;
+use crate::replication::follower_task::{FollowerTask, LeaderEndpoint};
+use crate::replication::leader_task::LeaderTask;
 use crate::replication::link::local::LocalLink;
 use crate::replication::link::tcp::Listener;
 use crate::replication::sender::{LinkOptions, LogState};
@@ -48,14 +48,23 @@ impl ReplicationTasks<'_> {
     ) {
         if self.role.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
-            let follower =
-                SlaveSyncTask::new((self.config, self.role.1), (client, upstream, self.log.clone()), (is_acting_master, results), clock);
+            let follower = SlaveSyncTask::new(
+                (self.config, self.role.1),
+                (client, upstream, self.log.clone()),
+                (is_acting_master, results),
+                clock,
+            );
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, follower.run()));
         }
     }
 
     /// Learns how far the master is. Members of a DLedger group hear that from their leader.
-    pub(super) fn spawn_master_poller(&self, client: Client, upstream: watch::Receiver<Upstream>, results: Sender<Inbound>) {
+    pub(super) fn spawn_master_poller(
+        &self,
+        client: Client,
+        upstream: watch::Receiver<Upstream>,
+        results: Sender<Inbound>,
+    ) {
         if self.role.0 == Role::Slave && self.config.dledger.is_none() {
             let poller = MasterOffsetPoller::new(self.config, (client, upstream), results);
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, poller.run()));
@@ -63,7 +72,12 @@ impl ReplicationTasks<'_> {
     }
 
     /// Copies the log: a member of a DLedger group that of its leader, a slave that of its master, a master that joins what it lacks.
-    pub(crate) fn spawn_log_follower(&self, leader: watch::Receiver<LeaderEndpoint>, upstream: watch::Receiver<Upstream>, is_pre_online: bool) {
+    pub(crate) fn spawn_log_follower(
+        &self,
+        leader: watch::Receiver<LeaderEndpoint>,
+        upstream: watch::Receiver<Upstream>,
+        is_pre_online: bool,
+    ) {
         if self.config.is_elected() {
             let following = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));

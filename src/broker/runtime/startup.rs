@@ -14,15 +14,15 @@ use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId}
 use crate::protocol::raft::{Envelope, MemberId};
 use crate::protocol::topic_name;
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::raft::{self, SuspectedLogLoss, HardState, Raft};
+use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
 use crate::remoting::Client;
 use crate::replication::epochs::{EpochSeed, Epochs};
-use crate::replication::following::LeaderEndpoint;
+use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::tcp::Listener;
 use crate::store::owner::StoreOwner;
 use crate::store::{self, CommitOffsetSource, Progress, Store};
 
-use super::actor::{Actor, LocalLinks, ActorResources};
+use super::actor::{Actor, ActorResources, LocalLinks};
 use super::handle::{Handle, StartedBroker};
 use super::readers::Readers;
 use super::replication_tasks::ReplicationTasks;
@@ -159,8 +159,20 @@ pub async fn start(
     let (log, log_receiver) = watch::channel(core.ha.log_state(&core.turn, &store, 0));
     let (incoming_sender, incoming) = mailbox::bounded(INCOMING_LIMIT);
     let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let tasks = ReplicationTasks { config: &config, role: (role, id), owner: &owner, env: &replication_env, log: log_receiver, incoming: incoming_sender };
-    tasks.spawn_slave_sync(peers.client.clone(), peers.upstream.subscribe(), is_acting_master.subscribe(), results.clone());
+    let tasks = ReplicationTasks {
+        config: &config,
+        role: (role, id),
+        owner: &owner,
+        env: &replication_env,
+        log: log_receiver,
+        incoming: incoming_sender,
+    };
+    tasks.spawn_slave_sync(
+        peers.client.clone(),
+        peers.upstream.subscribe(),
+        is_acting_master.subscribe(),
+        results.clone(),
+    );
     tasks.spawn_master_poller(peers.client.clone(), peers.upstream.subscribe(), results.clone());
     tasks.spawn_log_follower(leader_receiver, peers.upstream.subscribe(), core.ha.presence() != Presence::Online);
     let local_link = tasks.spawn_log_server((store.view(), share.clone()), peers.listener);
@@ -200,9 +212,27 @@ pub async fn start(
         stages: Arc::clone(&stages),
     };
     let ended = env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), parts).run());
-    let handle = Handle::new(identity, mailbox, (control, missed_closes), requests_limit, (stages, raft_events, replication_status_receiver), replica);
+    let handle = Handle::new(
+        identity,
+        mailbox,
+        (control, missed_closes),
+        requests_limit,
+        (stages, raft_events, replication_status_receiver),
+        replica,
+    );
     let peers = replication_env.tasks;
-    Ok(StartedBroker { handle, messages, registrations, checks_for_replicas, presence, raft_status: raft, is_following, join_handle: ended, local_link, replication_tasks: peers })
+    Ok(StartedBroker {
+        handle,
+        messages,
+        registrations,
+        checks_for_replicas,
+        presence,
+        raft_status: raft,
+        is_following,
+        join_handle: ended,
+        local_link,
+        replication_tasks: peers,
+    })
 }
 
 /// Opens everything where it may block.
@@ -288,7 +318,9 @@ pub fn open(
     if store.has_lost_power() && !is_slave && !config.is_elected() {
         save_lowered_offsets(&mut core, &**disk, &dir);
     }
-    for warning in crate::broker::requests::unsupported::unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
+    for warning in
+        crate::broker::requests::unsupported::unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn)
+    {
         tracing::warn!(broker = %config.identity, "{warning}");
     }
     if is_slave && store.needs_queue_ends(&**disk) {
@@ -340,7 +372,13 @@ pub fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
     resync_requested || config.dledger.is_some() && is_log_discard_pending(disk, &raft_state_file(config))
 }
 
-fn new_dledger_member(config: &Dledger, hard_state: HardState, committed: PhysicalOffset, now: Moment, seed: u64) -> Member {
+fn new_dledger_member(
+    config: &Dledger,
+    hard_state: HardState,
+    committed: PhysicalOffset,
+    now: Moment,
+    seed: u64,
+) -> Member {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let options = raft::Options {
         heartbeat_millis: millis(config.heartbeat),
@@ -368,7 +406,8 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         // Before the store is empty: otherwise a crash would leave a master that leads with nothing.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let waits = slaves.needs_resync || !slaves.ids.is_empty() && (has_pre_online_phase(config) || disk.exists(&store.abort()));
+    let waits =
+        slaves.needs_resync || !slaves.ids.is_empty() && (has_pre_online_phase(config) || disk.exists(&store.abort()));
     let awaited = waits.then(|| slaves.clone());
     Ok((slaves, awaited))
 }
@@ -376,7 +415,12 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
 /// Who wrote which part of the log. A master begins a new epoch with each start: what it may have lost since its followers
 /// last heard of it is told apart by that from what it writes now. One that waits for others does so when it has what they have. `birth` decides
 /// the number of an epoch that begins now. Also returns whether that epoch is missing, because the disk is full.
-fn load_epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<EpochSeed>) -> Result<(Epochs, bool), StartError> {
+fn load_epochs(
+    config: &Broker,
+    disk: &dyn Disk,
+    store: &Store,
+    birth: Option<EpochSeed>,
+) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
     let to_error = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
     let backup = path.with_extension("bak");

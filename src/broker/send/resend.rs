@@ -15,7 +15,11 @@ const ESCAPE_GROUP_PREFIX: &str = "InnerProducerGroup_";
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
 /// The properties without what is stale. None for retries, dead letters and sends to the broker's own topics, which continue a delivery.
-pub(super) fn without_stale_properties(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) -> Option<String> {
+pub(super) fn without_stale_properties(
+    turn: &Turn,
+    header: &SendRequest<'_>,
+    client_properties: &str,
+) -> Option<String> {
     let topic = header.topic;
     if topic_name::is_retry(topic) || topic_name::is_dlq(topic) || topic.starts_with(topic_name::SYSTEM_PREFIX) {
         return None;

@@ -58,7 +58,13 @@ impl AppendPosition {
 impl Default for AppendPosition {
     fn default() -> AppendPosition {
         let (queue_offset, physical, region, trace_on) = Default::default();
-        AppendPosition { store_host: (Ipv4Addr::UNSPECIFIED, 0).into(), queue_offset, physical_offsets: physical, region, trace_on }
+        AppendPosition {
+            store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
+            queue_offset,
+            physical_offsets: physical,
+            region,
+            trace_on,
+        }
     }
 }
 

@@ -20,12 +20,12 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
-use crate::store::{Append, GetStatus, Job, NewMessage, Options, ReadMode, Progress, Store, View};
+use crate::store::{Append, GetStatus, Job, NewMessage, Options, Progress, ReadMode, Store, View};
 
 use super::engine::action::Action;
 use super::engine::core::{Core, LoadedMetadata};
 use super::engine::event::{Event, PullCompleted};
-use super::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
+use super::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
 use super::metadata::table::Table as _;
 use super::metrics::collector::SnapshotBuilder;
 use super::metrics::lag::SeriesSlots;
@@ -213,8 +213,10 @@ impl Bench {
     pub(super) fn snapshot(&mut self) -> Snapshot {
         let (snapshot, cursor) = self.machine.core.begin_snapshot(self.now);
         let mut places = SeriesSlots::default();
-        let (mut seen, mut next) =
-            (SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut places), Some(cursor));
+        let (mut seen, mut next) = (
+            SnapshotBuilder::new(snapshot, topic_group_count(&self.machine.core.consumption), &mut places),
+            Some(cursor),
+        );
         while let Some(cursor) = next {
             let (piece, rest) = self.machine.core.next_chunk(cursor);
             next = rest;
@@ -396,14 +398,22 @@ impl Surroundings<'_> {
                 }
                 let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
                 self.replies.push((pull.to, handler::pull_response(&pull, &batch.read, batch.records)));
-                Event::PullCompleted(PullCompleted { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes })
+                Event::PullCompleted(PullCompleted {
+                    topic: pull.topic,
+                    group: pull.group,
+                    queue: pull.queue,
+                    next,
+                    messages,
+                    bytes,
+                })
             }
             Action::ReadRecord { at, then } => {
                 let record = view.record_at(at, patience).map_err(|error| error.to_string());
                 Event::RecordRead { then, record }
             }
             Action::ReadDelayed { level, from } => {
-                let units = readers::read_delayed_entries(view, level, from, patience).map_err(|error| error.to_string());
+                let units =
+                    readers::read_delayed_entries(view, level, from, patience).map_err(|error| error.to_string());
                 Event::DelayedRead { level, from, entries: units }
             }
             Action::Scan(scan) => scan.run(view),

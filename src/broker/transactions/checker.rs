@@ -5,12 +5,12 @@
 use std::collections::VecDeque;
 
 use super::TransactionEffect;
-use super::reader::{DueHalves, TransactionOutcome, HalfLookup, StoredHalf, ReadTarget};
+use super::reader::{DueHalves, HalfLookup, ReadTarget, StoredHalf, TransactionOutcome};
 use super::recently_ended::EndedTransaction;
 use super::records;
-use super::records::{TransactionProperties, PendingMessage};
+use super::records::{PendingMessage, TransactionProperties};
 use super::table::OpenHalf;
-use super::{ResolveDestination, TransactionRole, WriteKind, Transactions, TransactionWrite};
+use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::protocol::command::Command;
@@ -56,11 +56,15 @@ struct CheckRound {
 impl Checker {
     /// The first round leaves producers time to find a broker that has just begun.
     pub(super) fn new(turn: &Turn) -> Checker {
-        Checker { next_round: turn.time.steady.plus(turn.config.transactions.check_interval_millis), ..Checker::default() }
+        Checker {
+            next_round: turn.time.steady.plus(turn.config.transactions.check_interval_millis),
+            ..Checker::default()
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        (self.in_flight == 0 && self.pending_checks.is_empty()).then(|| self.running.map_or(self.next_round, |round| round.next_step))
+        (self.in_flight == 0 && self.pending_checks.is_empty())
+            .then(|| self.running.map_or(self.next_round, |round| round.next_step))
     }
 
     /// A copy may become readable late in a turn, and a leader that is not sure of itself holds its questions back.
@@ -182,7 +186,11 @@ impl Transactions {
             }
             let stored = stored.filter(|stored| stored.outcome != TransactionOutcome::Committed);
             let queue = stored.as_ref().zip(self.table.get(offset)).map(|(stored, half)| {
-                destination(&half.topic, TransactionProperties::parse(&stored.message.properties).queue(), half.physical)
+                destination(
+                    &half.topic,
+                    TransactionProperties::parse(&stored.message.properties).queue(),
+                    half.physical,
+                )
             });
             let stored = match queue {
                 Some(Ok(Some(_))) => stored,
@@ -233,7 +241,11 @@ impl Transactions {
                 Some(records::to_given_up(turn, message)),
                 TransactionWrite::internal(
                     closed_half,
-                    WriteKind::GiveUp(EndedTransaction { half_offset: offset, fingerprint: Some(fingerprint), outcome: TransactionOutcome::GivenUp }),
+                    WriteKind::GiveUp(EndedTransaction {
+                        half_offset: offset,
+                        fingerprint: Some(fingerprint),
+                        outcome: TransactionOutcome::GivenUp,
+                    }),
                 ),
                 effects,
             );
@@ -250,14 +262,17 @@ impl Transactions {
     /// The next question that may go out: the producer group, a number that picks one of its members, and the request.
     pub fn next_check(&mut self, turn: &Turn) -> Option<(String, usize, Command)> {
         loop {
-            let (copy, stored) = self.checker.pending_checks.pop_front_if(|(_, stored)| stored.end <= turn.view.dispatched())?;
+            let (copy, stored) =
+                self.checker.pending_checks.pop_front_if(|(_, stored)| stored.end <= turn.view.dispatched())?;
             if self.table.get(stored.queue_offset).is_some()
                 && let Some(command) = records::check_request(turn, &copy, &stored)
             {
                 // Each check of a transaction goes to the next member, for perhaps only one of them knows.
                 let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-                let member_index =
-                    usize::try_from(copy.born.0).unwrap_or(0).wrapping_add(checks).wrapping_add(self.checker.uncounted_rounds);
+                let member_index = usize::try_from(copy.born.0)
+                    .unwrap_or(0)
+                    .wrapping_add(checks)
+                    .wrapping_add(self.checker.uncounted_rounds);
                 return Some((records::property(&copy, key::PRODUCER_GROUP).to_owned(), member_index, command));
             }
         }
@@ -299,5 +314,7 @@ impl Transactions {
 fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
     let age = turn.time.wall.since(half.born).saturating_abs();
     let reserved = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
-    TransactionProperties::parse(&half.properties).immunity_millis().is_some_and(|immunity| age <= immunity.min(reserved))
+    TransactionProperties::parse(&half.properties)
+        .immunity_millis()
+        .is_some_and(|immunity| age <= immunity.min(reserved))
 }

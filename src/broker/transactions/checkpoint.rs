@@ -34,7 +34,8 @@ pub(super) struct Checkpoints {
 impl Checkpoints {
     /// The log is read `from` there. Offsets that came with a longer log must go back at once, or new half messages would lie before them.
     pub(super) fn begin(&mut self, from: CheckpointOffsets, saved: CheckpointOffsets) {
-        self.max_offsets = CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };
+        self.max_offsets =
+            CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };
         self.pending = (from != saved).then_some((from, PhysicalOffset(0)));
     }
 
@@ -73,8 +74,10 @@ impl Transactions {
             checkpoints.is_changed = false;
             checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, QUEUE).max;
             let oldest = self.table.iter_after(None).next();
-            let offsets =
-                oldest.map_or(checkpoints.max_offsets, |half| CheckpointOffsets { half_offset: half.offset, op_offset: half.op_offset });
+            let offsets = oldest.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
+                half_offset: half.offset,
+                op_offset: half.op_offset,
+            });
             checkpoints.pending = Some((offsets, turn.view.log_range().1));
         }
         checkpoints.pending.take_if(|(_, end)| !is_leader || *end <= durable_end).map(|(offsets, _)| offsets)

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::TransactionEffect;
-use super::reader::{TransactionOutcome, HalfLookup, StoredHalf, ReadTarget};
+use super::reader::{HalfLookup, ReadTarget, StoredHalf, TransactionOutcome};
 use super::recently_ended::EndedTransaction;
-use super::records::{Fingerprint, TransactionProperties, PendingMessage};
+use super::records::{Fingerprint, PendingMessage, TransactionProperties};
 use super::table::OpenHalf;
-use super::{ResolveDestination, TransactionRole, WriteKind, Transactions, TransactionWrite};
+use super::{ResolveDestination, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
@@ -101,8 +101,10 @@ impl Transactions {
 
     fn read_requested_half(&self, request: Request) -> TransactionEffect {
         let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
-        let lookup =
-            HalfLookup { physical: request.physical, needs_outcome: open.is_none_or(|half| half.is_inherited && half.is_copy) };
+        let lookup = HalfLookup {
+            physical: request.physical,
+            needs_outcome: open.is_none_or(|half| half.is_inherited && half.is_copy),
+        };
         self.read(ReadTarget::Requested(Box::new(request), lookup))
     }
 
@@ -136,9 +138,10 @@ impl Transactions {
     ) -> Option<Request> {
         let result = match stored {
             Ok(Some(stored)) => self.decide(turn, &request, *stored, destination, effects),
-            Ok(None) => {
-                Err(invalid_request(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
-            }
+            Ok(None) => Err(invalid_request(&format!(
+                "Find prepared transaction message failed, none is at {}",
+                request.physical
+            ))),
             Err(reason) => Err(Error::Read { reason }),
         };
         match result {
@@ -170,9 +173,12 @@ impl Transactions {
             (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
             (Some(_), _) => TransactionOutcome::Unknown,
             (None, Some(_)) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)),
-            (None, None) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)).max(TransactionOutcome::GivenUp),
+            (None, None) => {
+                outcome.max(self.recently_ended.outcome(half_offset, fingerprint)).max(TransactionOutcome::GivenUp)
+            }
         };
-        let is_undecided = outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open.is_some();
+        let is_undecided =
+            outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open.is_some();
         let Some(end) = &request.end else {
             if !is_undecided {
                 return Err(already_ended_error(outcome));
@@ -213,11 +219,16 @@ impl Transactions {
             message.queue = destination(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
         }
         let closed_half = open.and_then(|offset| self.table.remove(offset));
-        let (topic, ended) = (Arc::clone(&half.message.topic), |outcome| EndedTransaction { half_offset: end.offset, fingerprint, outcome });
+        let (topic, ended) = (Arc::clone(&half.message.topic), |outcome| EndedTransaction {
+            half_offset: end.offset,
+            fingerprint,
+            outcome,
+        });
         let (message, step) = match end.decision {
             Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
-                let step = WriteKind::Commit { topic, born: half.message.born, ended: ended(TransactionOutcome::Committed) };
+                let step =
+                    WriteKind::Commit { topic, born: half.message.born, ended: ended(TransactionOutcome::Committed) };
                 (Some(half.into_committed(request.physical)), step)
             }
         };
@@ -248,7 +259,9 @@ fn already_ended_error(outcome: TransactionOutcome) -> Error {
     let why = match outcome {
         TransactionOutcome::Committed => "it is committed",
         TransactionOutcome::RolledBack => "it is rolled back",
-        TransactionOutcome::GivenUp | TransactionOutcome::Unknown => "it has ended, or another broker has taken it over",
+        TransactionOutcome::GivenUp | TransactionOutcome::Unknown => {
+            "it has ended, or another broker has taken it over"
+        }
     };
     Error::TransactionClosed { why }
 }

@@ -6,8 +6,11 @@ use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::responses::handler::respond_to_duplicate;
-use crate::broker::responses::{ResponseGate, GatedResponse};
-use crate::broker::transactions::{Decision, TransactionRole, EndRequest, TransactionReadResult, GROUP, CheckpointOffsets, Request, Transactions, TransactionWrite};
+use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::transactions::{
+    CheckpointOffsets, Decision, EndRequest, GROUP, Request, TransactionReadResult, TransactionRole, TransactionWrite,
+    Transactions,
+};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
@@ -132,8 +135,10 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let may_check = role == TransactionRole::Leader && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
     let Core { transactions, clients, consumption, turn, .. } = core;
     while may_check && let Some((group, member_index, command)) = transactions.next_check(turn) {
-        let member =
-            clients.producers.members(&group).and_then(|members| members.keys().nth(member_index.checked_rem(members.len())?));
+        let member = clients
+            .producers
+            .members(&group)
+            .and_then(|members| members.keys().nth(member_index.checked_rem(members.len())?));
         actions.extend(member.map(|to| Action::NotifyClient { to: *to, command }));
     }
     let saved = |topic| consumption.offsets.get(topic, GROUP, QueueId(0)).unwrap_or_default();
@@ -148,7 +153,9 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     }
     let durable_end = core.ha.safe_end_offset(&core.turn);
     let Core { transactions, consumption, turn, .. } = core;
-    if let Some(CheckpointOffsets { half_offset: halves, op_offset: operations }) = transactions.checkpoint(turn, durable_end) {
+    if let Some(CheckpointOffsets { half_offset: halves, op_offset: operations }) =
+        transactions.checkpoint(turn, durable_end)
+    {
         for (topic, offset) in [(TRANSACTION_HALF, halves), (TRANSACTION_OP_HALF, operations)] {
             // No pull ever comes to follow an operator's reset.
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));

@@ -47,14 +47,14 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset}
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
-pub use super::metrics::transactions::{TransactionCounts, FINISH_MILLIS_BOUNDS};
+pub use super::metrics::transactions::{FINISH_MILLIS_BOUNDS, TransactionCounts};
 use checker::Checker;
 use checkpoint::Checkpoints;
-pub use checkpoint::{GROUP, CheckpointOffsets};
+pub use checkpoint::{CheckpointOffsets, GROUP};
 pub use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
 use recently_ended::{EndedTransaction, RecentlyEnded};
-use records::{Fingerprint, RecordBuilder, PendingMessage};
+use records::{Fingerprint, PendingMessage, RecordBuilder};
 use replay::Replay;
 use table::{OpenHalf, OpenHalfTable};
 
@@ -128,7 +128,9 @@ enum WriteKind {
 impl WriteKind {
     fn ended(&self) -> Option<EndedTransaction> {
         match self {
-            WriteKind::Commit { ended, .. } | WriteKind::Rollback { ended, .. } | WriteKind::GiveUp(ended) => Some(*ended),
+            WriteKind::Commit { ended, .. } | WriteKind::Rollback { ended, .. } | WriteKind::GiveUp(ended) => {
+                Some(*ended)
+            }
             WriteKind::Copy { .. } | WriteKind::OpRecordOnly => None,
         }
     }
@@ -212,9 +214,10 @@ impl Transactions {
         let open = written.closed_half.as_ref().map(|half| half.offset);
         let op_record = match written.kind {
             // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
-            WriteKind::Rollback { ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. }, .. } => {
-                Some(records::as_rollback(self.record_builder.op_record(turn, &[open.unwrap_or(half)]), fingerprint))
-            }
+            WriteKind::Rollback {
+                ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
+                ..
+            } => Some(records::as_rollback(self.record_builder.op_record(turn, &[open.unwrap_or(half)]), fingerprint)),
             _ => open.map(|offset| self.record_builder.op_record(turn, &[offset])),
         };
         if let Some(ended) = written.kind.ended() {
@@ -240,11 +243,14 @@ impl Transactions {
         };
         self.checkpoints.mark_changed();
         match (written.kind, written.closed_half) {
-            (WriteKind::Commit { topic, born, .. }, _) => self.table.counts.counts_mut(&topic).record_commit(turn.time.wall.since(born)),
+            (WriteKind::Commit { topic, born, .. }, _) => {
+                self.table.counts.counts_mut(&topic).record_commit(turn.time.wall.since(born))
+            }
             (WriteKind::Rollback { topic, .. }, _) => self.table.counts.counts_mut(&topic).rollbacks += 1,
             (WriteKind::GiveUp(_), Some(half)) => self.table.counts.counts_mut(&half.topic).discarded += 1,
             (WriteKind::Copy { copy, fingerprint, sends_check }, closed_half) => {
-                let topic = closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
+                let topic =
+                    closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
                 let half = self.new_half(topic, appended, turn.time.steady);
                 self.table.insert(OpenHalf { fingerprint: Some(fingerprint), is_copy: true, ..half });
                 if sends_check {
@@ -299,8 +305,12 @@ impl Transactions {
     ) -> Option<Request> {
         let is_current = result.generation == self.generation;
         match result.payload {
-            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_complete() => self.park(*request, effects),
-            reader::ReadPayload::Requested(request, half) => return self.on_requested_half_read(turn, *request, half, destination, effects),
+            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_complete() => {
+                self.park(*request, effects)
+            }
+            reader::ReadPayload::Requested(request, half) => {
+                return self.on_requested_half_read(turn, *request, half, destination, effects);
+            }
             _ if !is_current => {}
             reader::ReadPayload::Log(chunk) => self.on_chunk_read(turn, chunk, effects),
             reader::ReadPayload::Due(halves) => self.on_due_halves_read(turn, halves, destination, effects),

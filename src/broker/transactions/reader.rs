@@ -13,7 +13,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::{KeyQuery, NewMessage, ReadMode, ReadError, View};
+use crate::store::{KeyQuery, NewMessage, ReadError, ReadMode, View};
 
 /// A read for a round ends with the body that reaches so many bytes.
 const DUE_BYTES_MAX: usize = 1 << 20;
@@ -107,7 +107,11 @@ impl Scan for TransactionScan {
     }
 }
 
-fn read_due_halves(view: &View, lookups: &[(QueueOffset, HalfLookup)], read_mode: ReadMode) -> Result<DueHalves, ReadError> {
+fn read_due_halves(
+    view: &View,
+    lookups: &[(QueueOffset, HalfLookup)],
+    read_mode: ReadMode,
+) -> Result<DueHalves, ReadError> {
     let (mut halves, mut bytes) = (Vec::new(), 0);
     for (offset, lookup) in lookups {
         let half = read_half(view, *lookup, read_mode)?;

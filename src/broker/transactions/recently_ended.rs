@@ -50,7 +50,10 @@ impl RecentlyEnded {
     }
 
     pub(super) fn outcome(&self, half: Option<QueueOffset>, fingerprint: Fingerprint) -> TransactionOutcome {
-        let matching = self.entries.iter().filter(|ended| Some(ended.half_offset) == half || ended.fingerprint == Some(fingerprint));
+        let matching = self
+            .entries
+            .iter()
+            .filter(|ended| Some(ended.half_offset) == half || ended.fingerprint == Some(fingerprint));
         matching.map(|ended| ended.outcome).max().unwrap_or(TransactionOutcome::Unknown)
     }
 

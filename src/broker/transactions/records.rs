@@ -24,7 +24,8 @@ const DESTINATION_KEYS: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
 /// Either of them tells a copy from what a producer has sent.
 const COPY_KEYS: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PREPARED_QUEUE_OFFSET];
 /// What a message has that was a half message before, and loses when it becomes one again.
-const BROKER_SET_KEYS: [&str; 5] = [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
+const BROKER_SET_KEYS: [&str; 5] =
+    [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
 /// Bytes that the count of checks adds to the properties of a copy, at most.
 const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
 /// Bytes with which an operation names a half message.
@@ -126,7 +127,10 @@ pub(super) struct RecordBuilder {
 
 impl Default for RecordBuilder {
     fn default() -> RecordBuilder {
-        RecordBuilder { half_topic: topic_name::TRANSACTION_HALF.into(), op_topic: topic_name::TRANSACTION_OP_HALF.into() }
+        RecordBuilder {
+            half_topic: topic_name::TRANSACTION_HALF.into(),
+            op_topic: topic_name::TRANSACTION_OP_HALF.into(),
+        }
     }
 }
 
@@ -157,7 +161,8 @@ impl RecordBuilder {
         }
         let (group, id, immunity_millis) = (group.into(), props.id.into(), props.immunity_millis());
         // The destination stands last.
-        let as_sent = properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
+        let as_sent =
+            properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
         let half = NewMessage {
             topic: Arc::clone(&self.half_topic),
             queue: QUEUE,
@@ -171,7 +176,8 @@ impl RecordBuilder {
 
     /// A half message again, about which producers were asked so often.
     pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, checks: i32) -> NewMessage {
-        let properties = edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
+        let properties =
+            edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
         NewMessage { topic: Arc::clone(&self.half_topic), store_host: turn.store_host(), properties, ..half }
     }
 
@@ -199,7 +205,10 @@ impl RecordBuilder {
 
 /// An operation that the index finds as the rollback of a transaction.
 pub(super) fn as_rollback(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
-    NewMessage { properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]), ..op_record }
+    NewMessage {
+        properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]),
+        ..op_record
+    }
 }
 
 /// The half messages that an operation names: one before 5.0, a list since.
@@ -248,7 +257,8 @@ pub(super) fn property<'m>(message: &'m NewMessage, name: &str) -> &'m str {
 
 /// Properties without some and with others.
 fn edit_properties(original: &[u8], removed: &[&str], set: &[(&str, &str)]) -> Bytes {
-    let is_dropped = |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|dropped| dropped.as_bytes() == name);
+    let is_dropped =
+        |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|dropped| dropped.as_bytes() == name);
     let mut kept = Vec::with_capacity(original.len());
     properties::pairs(original)
         .filter(|(name, _)| !is_dropped(name))

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use super::TransactionEffect;
 use super::reader::ReadTarget;
 use super::records;
-use super::records::{Fingerprint, TransactionProperties, QUEUE};
+use super::records::{Fingerprint, QUEUE, TransactionProperties};
 use super::table::OpenHalf;
-use super::{TransactionRole, CheckpointOffsets, WriteKind, Transactions, TransactionWrite};
+use super::{CheckpointOffsets, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::effects::Effects;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
@@ -17,7 +17,7 @@ use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
 use crate::protocol::topic_name::{TRANSACTION_CHECK_MAX_TIME, TRANSACTION_HALF, TRANSACTION_OP_HALF};
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 /// Bytes of the log for one turn.
 const CHUNK_BYTES: i64 = 4 << 20;
@@ -100,8 +100,10 @@ impl Transactions {
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Those in the table have come since the duty began.
             let inherited = self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
-            let from =
-                CheckpointOffsets { half_offset: trusted.half_offset.max(halves.min).min(inherited), op_offset: trusted.op_offset };
+            let from = CheckpointOffsets {
+                half_offset: trusted.half_offset.max(halves.min).min(inherited),
+                op_offset: trusted.op_offset,
+            };
             self.checkpoints.begin(from, saved);
             if from.half_offset == inherited {
                 self.replay = None;
@@ -143,12 +145,17 @@ impl Transactions {
     fn apply_entry(&mut self, turn: &Turn, replay: &mut Replay, entry: ReplayEntry) {
         let table = &self.table;
         let ended = match &entry {
-            ReplayEntry::Half(replayed) => table.with_fingerprint(replayed.fingerprint).next().filter(|_| replayed.is_copy),
-            ReplayEntry::GivenUp(fingerprint) => table.with_fingerprint(*fingerprint).next(),
-            ReplayEntry::Committed(fingerprint, at) => {
-                table.with_fingerprint(*fingerprint).find(|half| half.physical == *at).or_else(|| table.copy_of(*fingerprint))
+            ReplayEntry::Half(replayed) => {
+                table.with_fingerprint(replayed.fingerprint).next().filter(|_| replayed.is_copy)
             }
-            ReplayEntry::OpRecord(offset) => table.get(*offset).or_else(|| table.copy_of(replay.originals.remove(offset)?)),
+            ReplayEntry::GivenUp(fingerprint) => table.with_fingerprint(*fingerprint).next(),
+            ReplayEntry::Committed(fingerprint, at) => table
+                .with_fingerprint(*fingerprint)
+                .find(|half| half.physical == *at)
+                .or_else(|| table.copy_of(*fingerprint)),
+            ReplayEntry::OpRecord(offset) => {
+                table.get(*offset).or_else(|| table.copy_of(replay.originals.remove(offset)?))
+            }
         };
         if let Some(offset) = ended.map(|half| half.offset) {
             self.table.remove(offset);
@@ -233,9 +240,14 @@ fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
         (_, TRANSACTION_OP_HALF) if crate::protocol::record::body_crc(record.body) == record.body_crc => {
             entries.extend(records::parse_op_offsets(record.body).map(ReplayEntry::OpRecord));
         }
-        (_, TRANSACTION_CHECK_MAX_TIME) => entries.push(ReplayEntry::GivenUp(Fingerprint::from_record(record, real_topic()))),
+        (_, TRANSACTION_CHECK_MAX_TIME) => {
+            entries.push(ReplayEntry::GivenUp(Fingerprint::from_record(record, real_topic())))
+        }
         (sys_flag::TRANSACTION_COMMIT, topic) => {
-            entries.push(ReplayEntry::Committed(Fingerprint::from_record(record, topic), record.prepared_transaction_offset));
+            entries.push(ReplayEntry::Committed(
+                Fingerprint::from_record(record, topic),
+                record.prepared_transaction_offset,
+            ));
         }
         _ => {}
     }

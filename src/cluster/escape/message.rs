@@ -11,7 +11,8 @@ use crate::protocol::{sys_flag, topic_name};
 use crate::store::NewMessage;
 
 /// What makes a master deliver a message later.
-const DELAY_PROPERTIES: [&str; 4] = [key::DELAY_TIME_LEVEL, key::TIMER_DELIVER_MS, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS];
+const DELAY_PROPERTIES: [&str; 4] =
+    [key::DELAY_TIME_LEVEL, key::TIMER_DELIVER_MS, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS];
 
 /// A message ready to be sent to any master.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,12 +16,12 @@
 //! that a master may have stored without saying so can come twice, and none is called stored that is not.
 //! Must not know: why a message escapes.
 
-mod choice;
+mod bridge;
+mod candidates;
 mod message;
-mod shell;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use shell::{EscapeContext, start};
+pub(crate) use bridge::{EscapeContext, start};

@@ -1,6 +1,6 @@
 //! Choice and command as values.
 
-use super::choice::{Candidate, SendOutcome, round_robin, from_route, classify_response};
+use super::candidates::{Candidate, SendOutcome, classify_response, from_route, round_robin};
 use super::message::EscapeMessage;
 use super::testing::message;
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
@@ -68,7 +68,9 @@ fn candidates_are_rotated_round_robin() {
 
 #[test]
 fn flush_and_replication_timeouts_count_as_stored() {
-    let check = |codes: &[i32], expected| codes.iter().for_each(|code| assert_eq!(classify_response(*code), expected, "{code}"));
+    let check = |codes: &[i32], expected| {
+        codes.iter().for_each(|code| assert_eq!(classify_response(*code), expected, "{code}"))
+    };
     check(&[0, 10, 11, 12], SendOutcome::Stored);
     check(&[1, 29], SendOutcome::MaybeInvalidQueue);
     check(&[2, 13, 14, 16, 17], SendOutcome::Refused);

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::plan::{Outcome, CallKind};
-use super::{Membership, Registration, DuplicateMaster};
+use super::plan::{CallKind, Outcome};
+use super::{DuplicateMaster, Membership, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
@@ -129,11 +129,14 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
     }
     if response.code != response::SUCCESS {
         let error = format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark"));
-        let is_duplicate = kind == CallKind::Register && registration.id == BrokerId::MASTER && master_from_response(response).is_some();
+        let is_duplicate = kind == CallKind::Register
+            && registration.id == BrokerId::MASTER
+            && master_from_response(response).is_some();
         if !is_duplicate {
             return Outcome::Refused(error);
         }
-        let has_shorter_log = SecondMasterResponse::decode(&response.ext).is_ok_and(|header| header.has_less == Some(true));
+        let has_shorter_log =
+            SecondMasterResponse::decode(&response.ext).is_ok_and(|header| header.has_less == Some(true));
         return Outcome::DuplicateMaster(DuplicateMaster { reason: error, has_shorter_log });
     }
     match kind {

@@ -12,7 +12,7 @@
 
 mod calls;
 mod plan;
-mod shell;
+mod registrar;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +21,7 @@ use std::time::Duration;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
-pub use shell::Registrar;
+pub use registrar::Registrar;
 
 /// What a broker tells the NameServers about itself.
 #[derive(Clone, Debug, PartialEq)]

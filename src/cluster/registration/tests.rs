@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Call, Timestamps, Outcome, RegistrationPlan, CallKind};
+use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
 use super::{Membership, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::register::RegisterBrokerBody;
@@ -30,7 +30,8 @@ enum Event {
 }
 
 use Event::{
-    AskMembers, HeartbeatSent, Completed, Forget, ConnectionLost, NameServers, Remove, MembersResponse, Update, UpdateUnforced, UpdateGroup, Wait,
+    AskMembers, Completed, ConnectionLost, Forget, HeartbeatSent, MembersResponse, NameServers, Remove, Update,
+    UpdateGroup, UpdateUnforced, Wait,
 };
 
 fn done(server: &'static str, broker: &'static str) -> Event {
@@ -114,7 +115,12 @@ impl Scenario {
             HeartbeatSent(server, broker) => self.complete(server, broker, &[CallKind::Heartbeat], Outcome::Done),
             MembersResponse(server, broker, ids) => {
                 let unreachable = || Outcome::Unreachable("refused".into());
-                self.complete(server, broker, &[CallKind::Members], ids.map(members).map_or_else(unreachable, Outcome::Members));
+                self.complete(
+                    server,
+                    broker,
+                    &[CallKind::Members],
+                    ids.map(members).map_or_else(unreachable, Outcome::Members),
+                );
             }
             ConnectionLost(server) => self.plan.connection_lost(server, now),
         }
@@ -359,7 +365,15 @@ fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     // What one said that fails now is forgotten; what was known when the last failed stays.
     check(then(vec![MembersResponse("n", "a", None)]), Some(&[1, 2]));
     check(then(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None)]), Some(&[1, 2]));
-    check(then(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None), Wait(3), MembersResponse("m", "a", Some(&[]))]), Some(&[]));
+    check(
+        then(vec![
+            MembersResponse("n", "a", None),
+            MembersResponse("m", "a", None),
+            Wait(3),
+            MembersResponse("m", "a", Some(&[])),
+        ]),
+        Some(&[]),
+    );
     check(then(vec![NameServers(&["n"])]), Some(&[0, 1]));
     check(then(vec![Remove("a")]), None);
 }
@@ -427,7 +441,10 @@ fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
     let mut plan = RegistrationPlan::default();
     plan.set_name_servers(&["n".into(), "m".into()], now);
     let revision = plan.update(registration("a"), now);
-    assert_eq!(plan.take_due_calls(now).iter().map(|call| call.kind).collect::<Vec<_>>(), [CallKind::Register, CallKind::Register]);
+    assert_eq!(
+        plan.take_due_calls(now).iter().map(|call| call.kind).collect::<Vec<_>>(),
+        [CallKind::Register, CallKind::Register]
+    );
     assert!(!plan.is_settled(&identity("a"), revision));
     plan.complete("n", &identity("a"), CallKind::Register, Outcome::Done, now);
     assert!(!plan.is_settled(&identity("a"), revision));

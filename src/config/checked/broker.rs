@@ -140,7 +140,10 @@ impl Broker {
                 _ => Role::AsyncMaster,
             },
             ports: Ports { main, fast: main - 2, ha: dledger_port.unwrap_or_else(|| values.number("haListenPort")) },
-            addresses: Addresses { client: ip_or_unspecified(&values, "brokerIP1"), ha: ip_or_unspecified(&values, "brokerIP2") },
+            addresses: Addresses {
+                client: ip_or_unspecified(&values, "brokerIP1"),
+                ha: ip_or_unspecified(&values, "brokerIP2"),
+            },
             store: StoreOptions::from_values(&values),
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),

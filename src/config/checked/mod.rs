@@ -16,7 +16,7 @@ mod transactions;
 
 use std::path::PathBuf;
 
-use super::naming::BrokerDeclarations;
+use super::declarations::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use broker::{

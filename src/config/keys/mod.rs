@@ -7,7 +7,6 @@ mod controller_mode;
 mod dledger;
 mod group;
 mod java;
-mod left_out;
 mod lite;
 mod pop;
 mod proxy;
@@ -15,6 +14,7 @@ mod replication;
 mod store;
 mod timers;
 mod transactions;
+mod unsupported;
 
 use super::units::{TimeUnit, show_bytes};
 
@@ -69,7 +69,7 @@ impl Section {
                 transactions::KEYS,
                 pop::KEYS,
                 lite::KEYS,
-                left_out::KEYS,
+                unsupported::KEYS,
                 group::KEYS,
                 dledger::KEYS,
                 controller_mode::KEYS,

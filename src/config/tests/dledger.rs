@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{diagnostic_lines, load, fake_host};
+use super::{diagnostic_lines, fake_host, load};
 use crate::config::{Broker, Config, Dledger, Peer, Ports, Role, summary};
 
 /// The file that comes with Java, with what a real one has besides.
@@ -205,7 +205,8 @@ fn broker_names_and_dledger_groups_map_one_to_one() {
         &["container.toml:12: dLegerGroup = g is that of brokerName = g too"],
     );
     check(
-        &TWO_MEMBERS.replace("dLegerSelfId = \"n1\"", "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableDLegerCommitLog = false"),
+        &TWO_MEMBERS
+            .replace("dLegerSelfId = \"n1\"", "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableDLegerCommitLog = false"),
         &["container.toml:2: brokerName = g is in no DLedger group here and in DLedger group g too"],
     );
     check(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{diagnostic_lines, load, fake_host};
+use super::{diagnostic_lines, fake_host, load};
 use crate::config::{BUILT_IN, Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
 
 /// In the style of the files that come with Java, with what users add to them.

@@ -1,10 +1,10 @@
 //! The folder as its users see it: texts in; options, errors and warnings out.
 
-mod confs;
+mod conf_files;
 mod dledger;
+mod key_table;
 mod loading;
 mod proxy;
-mod table;
 mod updates;
 
 use std::collections::BTreeMap;

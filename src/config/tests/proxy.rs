@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Config, Errors, Warnings, diagnostic_lines, load, fake_host};
+use super::{Config, Errors, Warnings, diagnostic_lines, fake_host, load};
 
 fn json(text: &str) -> Result<(Config, Warnings), Errors> {
     let host_env =

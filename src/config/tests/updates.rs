@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{load, fake_host};
+use super::{fake_host, load};
 use crate::config::{Broker, Change, Config, rewrite};
 
 const CONF: &str = "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=48\n";

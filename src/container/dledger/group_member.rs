@@ -14,7 +14,7 @@ use crate::protocol::raft::{MemberId, Message};
 use crate::replication::link::tcp::Listener;
 
 use super::peers;
-use crate::cluster::members::{GroupMember, HandoffSender, MemberSink, DledgerTransport, handoff};
+use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff};
 
 /// What the life of a member of a DLedger group holds besides that of any broker.
 pub(crate) struct DledgerMember {
@@ -41,8 +41,13 @@ impl DledgerMember {
         let (handoff_sender, handoff_receiver) = handoff();
         let (local_links, known_links) = watch::channel(transport.local_peers(&group_member));
         let transport = transport.clone();
-        let dledger_member =
-            DledgerMember { transport, group_member, port: Some((port, handoff_sender)), local_links, peers: dledger.peers.clone() };
+        let dledger_member = DledgerMember {
+            transport,
+            group_member,
+            port: Some((port, handoff_sender)),
+            local_links,
+            peers: dledger.peers.clone(),
+        };
         (Listener::Forwarded(handoff_receiver), known_links, Some(dledger_member))
     }
 

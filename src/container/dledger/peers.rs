@@ -62,7 +62,8 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
         tracing::warn!(broker = display_name(broker), "{warning}");
     }
     let saved_peers = disk.read(&root.join(PEERS_FILE)).unwrap_or_default();
-    let saved_peers: Vec<Peer> = String::from_utf8_lossy(&saved_peers).trim().split(';').filter_map(Peer::parse).collect();
+    let saved_peers: Vec<Peer> =
+        String::from_utf8_lossy(&saved_peers).trim().split(';').filter_map(Peer::parse).collect();
     let effective = match missing_peer_properties(dledger, &membership, &saved_peers).map(|text| broker.update(&text)) {
         None => Arc::clone(broker),
         Some(Ok((updated, _))) => Arc::new(updated),
@@ -87,7 +88,8 @@ fn missing_peer_properties(file: &Dledger, group: &Membership, saved_peers: &[Pe
     if missing.is_empty() {
         return None;
     }
-    let missing_learners = missing.iter().map(|peer| peer.member).filter(|member| group.learners.contains(&MemberId(*member)));
+    let missing_learners =
+        missing.iter().map(|peer| peer.member).filter(|member| group.learners.contains(&MemberId(*member)));
     let learners: Vec<String> =
         file.learners.iter().copied().chain(missing_learners).map(|member| MemberId(member).to_string()).collect();
     let peers = [&file.peers[..], &missing].concat();

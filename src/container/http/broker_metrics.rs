@@ -12,7 +12,7 @@ use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, OwnerLabels, Source, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
-use crate::store::timers::{DUE_BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS};
+use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
 
 /// `protocol_type`: what clients of these ports speak.
 pub(super) const PROTOCOL: &str = "remoting";
@@ -109,14 +109,20 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, broker: &Snapshot) {
     }
     let [kind, medium] = LOCAL_DISK;
     for (bound, timers) in DUE_BOUNDS_SECONDS.iter().zip(wheel.due_within) {
-        out.add(&series::TIMER_MESSAGE_SNAPSHOT, Some(owner), &[kind, medium, &bound.to_string()], signed_sample(timers));
+        out.add(
+            &series::TIMER_MESSAGE_SNAPSHOT,
+            Some(owner),
+            &[kind, medium, &bound.to_string()],
+            signed_sample(timers),
+        );
     }
     for (topic, timers) in &broker.timers_by_topic {
         let labels = [kind, medium, topic];
         out.add(&series::TIMING_MESSAGES, Some(owner), &labels, signed_sample(timers.waiting));
         out.add(&series::TIMER_ENQUEUED, Some(owner), &labels, to_sample(timers.enqueued));
         out.add(&series::TIMER_DEQUEUED, Some(owner), &labels, to_sample(timers.dequeued));
-        let buckets = Buckets { bounds: &DELAY_BOUNDS_SECONDS, counts: &timers.delays, sum: to_sample(timers.delays_sum) };
+        let buckets =
+            Buckets { bounds: &DELAY_BOUNDS_SECONDS, counts: &timers.delays, sum: to_sample(timers.delays_sum) };
         out.histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }

@@ -8,7 +8,7 @@ use crate::broker::RaftStatus;
 use crate::config::Role;
 use crate::env::Env;
 use crate::observe::exposition::Format;
-use crate::observe::http::{self, ResponseFuture, HttpResponse, HttpRequest, Content};
+use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
 
 use super::scrape::Scraper;
 use crate::cluster::registration::{NameServerStatus, Registrar};
@@ -40,7 +40,8 @@ impl ContainerRoutes {
     fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
         let mut brokers = self.supervisor.brokers();
         if let Some(broker_filter) = broker_filter {
-            brokers.retain(|broker| broker.identity.name == broker_filter || broker.identity.to_string() == broker_filter);
+            brokers
+                .retain(|broker| broker.identity.name == broker_filter || broker.identity.to_string() == broker_filter);
             if brokers.is_empty() {
                 let body = format!("no broker {broker_filter} here; /readyz lists all\n");
                 return HttpResponse { status: 404, content_type: HttpResponse::TEXT, body: body.into() };
@@ -92,7 +93,11 @@ impl ContainerRoutes {
 impl http::Routes for ContainerRoutes {
     fn handle<'a>(&'a self, request: HttpRequest<'a>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let text = |body: &str| HttpResponse { status: 200, content_type: HttpResponse::TEXT, body: body.to_owned().into() };
+            let text = |body: &str| HttpResponse {
+                status: 200,
+                content_type: HttpResponse::TEXT,
+                body: body.to_owned().into(),
+            };
             match request.path {
                 "/" => Some(text(INDEX)),
                 "/livez" => Some(text("alive\n")),

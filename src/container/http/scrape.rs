@@ -17,7 +17,7 @@ use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
 
 use super::broker_metrics;
-use crate::cluster::members::DledgerTransport;
+use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::registration::Registrar;
 use crate::container::controller::{self, Controller};
 use crate::container::supervisor::Supervisor;
@@ -165,7 +165,12 @@ impl Scraper {
         let servers = self.registrar.status();
         Box::new(move |out| {
             for server in &servers {
-                out.add(&series::NAMESERVER_REACHABLE, None, &[&server.address], bool_sample(server.reachable == Some(true)));
+                out.add(
+                    &series::NAMESERVER_REACHABLE,
+                    None,
+                    &[&server.address],
+                    bool_sample(server.reachable == Some(true)),
+                );
                 out.add(
                     &series::NAMESERVER_REGISTERED,
                     None,
@@ -261,7 +266,12 @@ fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft
     out.add(&series::RAFT_COMMIT_OFFSET, Some(owner), &[member], number(raft_status.committed.0));
     out.add(&series::RAFT_ELECTIONS_WON, Some(owner), &[member], to_sample(raft_status.elections));
     for role in [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader] {
-        out.add(&series::RAFT_ROLE, Some(owner), &[raft_role_name(role), member], bool_sample(role == raft_status.role));
+        out.add(
+            &series::RAFT_ROLE,
+            Some(owner),
+            &[raft_role_name(role), member],
+            bool_sample(role == raft_status.role),
+        );
     }
 }
 

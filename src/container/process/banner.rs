@@ -44,7 +44,11 @@ pub(crate) fn text(
         line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
     }
     if let Some(controller) = &config.controller {
-        line(format!("Controller  {}, {}", SocketAddr::new(controller.bind, controller.port()), controller.display_name()));
+        line(format!(
+            "Controller  {}, {}",
+            SocketAddr::new(controller.bind, controller.port()),
+            controller.display_name()
+        ));
     }
     if let Some(http) = http {
         line(format!("http        http://{http}/metrics /readyz /brokers"));

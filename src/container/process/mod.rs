@@ -113,7 +113,13 @@ async fn serve(config: Config, outside: HostEnv, env: &Env) -> Outcome {
             for broker in brokers.iter_mut().filter(|_| have_failed) {
                 broker.state.cancel_restart();
             }
-            print(&banner::text(&banner_config, &brokers, container.http_address(), now, now.saturating_sub(started_at)));
+            print(&banner::text(
+                &banner_config,
+                &brokers,
+                container.http_address(),
+                now,
+                now.saturating_sub(started_at),
+            ));
             if have_failed {
                 container.stop().await;
                 return not_started(&StartError::NoBroker(brokers.len()));

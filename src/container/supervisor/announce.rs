@@ -42,7 +42,11 @@ pub(crate) fn registration(config: &config::Broker, started: &StartedBroker, onl
 }
 
 /// Why a master that began with nothing is not ready yet: others have its name, and it has not said what it makes of that.
-pub(super) fn peer_check_reason(identity: &BrokerIdentity, started: &StartedBroker, registrar: &Registrar) -> Option<Arc<str>> {
+pub(super) fn peer_check_reason(
+    identity: &BrokerIdentity,
+    started: &StartedBroker,
+    registrar: &Registrar,
+) -> Option<Arc<str>> {
     let members = registrar.members();
     let has_others = |Members(addresses): &Members| addresses.keys().any(|id| *id != identity.id);
     let is_alone = !started.checks_for_replicas || !members.borrow().get(identity).is_some_and(has_others);

@@ -38,8 +38,10 @@ pub(crate) fn find_for_removal(wanted: &BrokerIdentity, here: Vec<BrokerStatus>)
     if members.len() == 1 && members[0].id_for_clients() == wanted.id {
         return Ok(members.remove(0));
     }
-    let names: Vec<String> =
-        members.iter().map(|broker| format!("{} (for clients {})", broker.display_name(), broker.id_for_clients())).collect();
+    let names: Vec<String> = members
+        .iter()
+        .map(|broker| format!("{} (for clients {})", broker.display_name(), broker.id_for_clients()))
+        .collect();
     match names.is_empty() {
         true => Err(Error::NotExist),
         false => Err(Error::NotThatOne { wanted: wanted.clone(), here: names.join(", ") }),

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 
-use crate::broker::{Exit, PeerChannels, Members, Presence, RaftStatus, StartedBroker, Upstream};
+use crate::broker::{Exit, Members, PeerChannels, Presence, RaftStatus, StartedBroker, Upstream};
 use crate::config;
 use crate::dispatch;
 use crate::env::sleep_or_pending;
@@ -38,7 +38,7 @@ use super::restart::{Action, Event, RestartBackoff};
 use super::startup::{self, start_broker};
 use super::status::{Serving, State};
 use crate::cluster::escape;
-use crate::cluster::masters;
+use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
 use crate::container::dledger::group_member::{self, DledgerMember};
 use crate::container::dledger::peers;
@@ -98,7 +98,13 @@ impl LifecycleHandle {
         };
         let owner = Arc::clone(&task.owner);
         drop(tasks.spawn(TaskKind::Supervisor, &owner, task.run(policy)));
-        LifecycleHandle { state: state_receiver, restarts: restarts_receiver, upstream: upstream_receiver, raft_status: raft_status_receiver, tasks }
+        LifecycleHandle {
+            state: state_receiver,
+            restarts: restarts_receiver,
+            upstream: upstream_receiver,
+            raft_status: raft_status_receiver,
+            tasks,
+        }
     }
 
     /// What it is doing now.
@@ -262,7 +268,8 @@ impl LifecycleTask {
         self.update_upstream();
         let (members, known_members) = watch::channel(None);
         let escapes = escape::start(|| self.shared.escape_context(), &self.config, &self.tasks, &self.owner);
-        let (listener, local_links, mut dledger_member) = DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha);
+        let (listener, local_links, mut dledger_member) =
+            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha);
         let links = PeerChannels {
             listener,
             client: self.shared.client.clone(),
@@ -273,13 +280,14 @@ impl LifecycleTask {
             envelopes: self.shared.dledger_transport.envelopes(),
             local_links,
         };
-        let mut started = match start_broker(&env, &self.owner, (&self.config, &self.other_roots), &progress, links).await {
-            Ok(started) => started,
-            Err(reason) => {
-                ports.close().await;
-                return Err(StopReason::Failed(reason));
-            }
-        };
+        let mut started =
+            match start_broker(&env, &self.owner, (&self.config, &self.other_roots), &progress, links).await {
+                Ok(started) => started,
+                Err(reason) => {
+                    ports.close().await;
+                    return Err(StopReason::Failed(reason));
+                }
+            };
         started.checks_for_replicas &= self.shared.is_namesrv_warm();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
@@ -319,7 +327,12 @@ impl LifecycleTask {
     }
 
     /// Clients may find it. One whose place another master had opens when it has the place: nobody is to send to it before.
-    async fn open_to_clients(&mut self, started: &StartedBroker, gate: &StartupGate, online: bool) -> Result<(), String> {
+    async fn open_to_clients(
+        &mut self,
+        started: &StartedBroker,
+        gate: &StartupGate,
+        online: bool,
+    ) -> Result<(), String> {
         let previous_refusals = std::mem::take(&mut self.duplicate_refusals);
         if previous_refusals == 0 {
             gate.open(started.handle.clone());
@@ -342,7 +355,8 @@ impl LifecycleTask {
     /// Until it ends by itself or is asked to; everything is taken down then.
     async fn serve(&mut self, running: RunningBroker) -> StopReason {
         let RunningBroker { mut started, ports, members, mut dledger_member } = running;
-        let (mut reported_masters, mut local_masters) = (self.shared.registrar.masters(), self.shared.masters.subscribe());
+        let (mut reported_masters, mut local_masters) =
+            (self.shared.registrar.masters(), self.shared.masters.subscribe());
         let mut found = self.upstream.subscribe();
         let mut groups = self.shared.registrar.members();
         let mut duplicates = self.shared.registrar.duplicate_masters();
@@ -523,7 +537,7 @@ impl LifecycleTask {
         self.reported_master.clone_from(&reported_master);
         let new_report = reported_master.filter(|_| is_new);
         self.upstream.send_if_modified(|known| {
-            let found = masters::upstream(&self.config, local_master.as_ref(), new_report, known.clone());
+            let found = local_masters::upstream(&self.config, local_master.as_ref(), new_report, known.clone());
             let changed = found != *known;
             *known = found;
             changed
@@ -581,6 +595,8 @@ fn publish_members(members: &watch::Sender<Option<Members>>, known: Option<Membe
 fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
     match &*started.presence.borrow() {
         Presence::PreOnline { waits_for: pre_online_reason } => Some(pre_online_reason.as_str().into()),
-        Presence::Online | Presence::Diverged { .. } => group_member::pre_online_reason(started.raft_status.borrow().as_ref()),
+        Presence::Online | Presence::Diverged { .. } => {
+            group_member::pre_online_reason(started.raft_status.borrow().as_ref())
+        }
     }
 }

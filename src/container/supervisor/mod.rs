@@ -89,7 +89,8 @@ impl Supervisor {
 
     /// Waits until every broker has served or failed once; one that joins its group counts as started after 5 s.
     pub(super) async fn wait_first_start(&self) {
-        let lifecycles: Vec<LifecycleHandle> = self.table().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
+        let lifecycles: Vec<LifecycleHandle> =
+            self.table().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
         for lifecycle in &lifecycles {
             lifecycle.wait_first_start().await;
         }
@@ -148,7 +149,8 @@ impl Supervisor {
     }
 
     async fn remove_one(&self, identity: &BrokerIdentity) -> Result<(), Error> {
-        let lifecycle = self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
+        let lifecycle =
+            self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
         lifecycle.stop().await;
         self.remove_entry(identity, &lifecycle);
         Ok(())
@@ -241,7 +243,13 @@ impl Supervisor {
         self.table().brokers.values().map(status).collect()
     }
 
-    fn spawn_broker(&self, table: &mut BrokerTable, mut broker: config::Broker, policy: FirstFailurePolicy, others: Vec<PathBuf>) -> LifecycleHandle {
+    fn spawn_broker(
+        &self,
+        table: &mut BrokerTable,
+        mut broker: config::Broker,
+        policy: FirstFailurePolicy,
+        others: Vec<PathBuf>,
+    ) -> LifecycleHandle {
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
         let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, others);

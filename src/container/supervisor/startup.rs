@@ -24,7 +24,8 @@ pub(super) async fn start_broker(
     progress: &Arc<Progress>,
     links: PeerChannels,
 ) -> Result<StartedBroker, String> {
-    let (config, other_roots, progress, task_env) = (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
+    let (config, other_roots, progress, task_env) =
+        (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
     let task = async move {
         let (checked_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
         let share = task_env.pool.share(1, 1);

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::{self, CatchUpStatus, UpstreamStatus, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, follower_id};
+use crate::broker::{
+    self, CatchUpStatus, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, UpstreamStatus, follower_id,
+};
 use crate::config::Role;
 use crate::dispatch::Admission;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -123,8 +125,16 @@ impl BrokerStatus {
     pub fn detail(&self, now: Duration) -> String {
         match self.state.detail(now) {
             detail if detail.is_empty() => {
-                let replication = self.replication_progress().map(|copying| self.replication_detail(&copying)).filter(|replication| !replication.is_empty());
-                self.replica().map(|replica| replica.to_string()).into_iter().chain(replication).collect::<Vec<_>>().join("; ")
+                let replication = self
+                    .replication_progress()
+                    .map(|copying| self.replication_detail(&copying))
+                    .filter(|replication| !replication.is_empty());
+                self.replica()
+                    .map(|replica| replica.to_string())
+                    .into_iter()
+                    .chain(replication)
+                    .collect::<Vec<_>>()
+                    .join("; ")
             }
             detail => detail,
         }
@@ -269,7 +279,9 @@ impl State {
             State::Serving(Serving { joining: Some(waits_for), .. }) => waits_for.to_string(),
             State::Serving(serving) => serving.stall_duration(now).map_or_else(
                 || serving.apart.as_deref().unwrap_or_default().to_owned(),
-                |stall_duration| format!("but answers nobody for {} s, its disk probably hangs", stall_duration.as_secs()),
+                |stall_duration| {
+                    format!("but answers nobody for {} s, its disk probably hangs", stall_duration.as_secs())
+                },
             ),
             State::Stopping | State::Stopped => String::new(),
         }

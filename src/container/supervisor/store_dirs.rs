@@ -9,7 +9,7 @@ use crate::config::{self, Config, Role};
 use crate::env::Disk;
 use crate::protocol::topic_name;
 use crate::store::check_log;
-use crate::store::owner::{self, read_marker, may_open};
+use crate::store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
 
@@ -50,7 +50,11 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 ///
 /// # Errors
 /// [`StoreDirError::Overlooked`].
-pub(super) fn check_empty_store(disk: &dyn Disk, broker: &config::Broker, others: &[PathBuf]) -> Result<(), StoreDirError> {
+pub(super) fn check_empty_store(
+    disk: &dyn Disk,
+    broker: &config::Broker,
+    others: &[PathBuf],
+) -> Result<(), StoreDirError> {
     let store = &broker.store;
     if holds_messages(disk, &store.commit_log, &store.consume_queue()) {
         return Ok(());
@@ -103,7 +107,8 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
         read.is_ok() && size != [0; 4]
     };
     let first = names(log).into_iter().find(|entry| !entry.is_dir);
-    first.is_some_and(|first| starts_with_record(log.join(first.name))) || names(queues).iter().any(|entry| entry.is_dir)
+    first.is_some_and(|first| starts_with_record(log.join(first.name)))
+        || names(queues).iter().any(|entry| entry.is_dir)
 }
 
 /// Whether a store is that of the broker's name, by its mark, or by the topics that every broker makes for itself where it has none.
@@ -117,7 +122,8 @@ fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
         let topic = format!("\"{prefix}{name}\"");
         topics.windows(topic.len()).any(|text| text == topic.as_bytes())
     };
-    has(topic_name::SYNC_BROKER_MEMBER_PREFIX, &identity.broker) && has(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
+    has(topic_name::SYNC_BROKER_MEMBER_PREFIX, &identity.broker)
+        && has(topic_name::REVIVE_LOG_PREFIX, &identity.cluster)
 }
 
 /// Whether no broker has the store open, here or elsewhere.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::broker::EscapeRequest;
 use crate::cluster::escape::{self, testing::message};
-use crate::cluster::masters::LocalMasters;
+use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
 use crate::config::{self, Config};
 use crate::container::Container;
@@ -60,7 +60,7 @@ impl Fixture {
             registrar,
             embedded_namesrv_since: None,
             masters: LocalMasters::new(),
-            dledger_transport: crate::cluster::members::DledgerTransport::start(&env),
+            dledger_transport: crate::cluster::dledger_transport::DledgerTransport::start(&env),
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             bind: config.container.bind,
             lifecycles: env.tasks.child(),
@@ -79,7 +79,10 @@ impl Fixture {
         let tasks = self.shared.lifecycles.child();
         let escapes = escape::start(|| self.shared.escape_context(), &self.brokers[0], &tasks, &"a".into());
         let (done, outcome) = oneshot::channel();
-        escapes.send(EscapeRequest { message, queues: 8, done }).await.unwrap_or_else(|_| panic!("the mailbox is open"));
+        escapes
+            .send(EscapeRequest { message, queues: 8, done })
+            .await
+            .unwrap_or_else(|_| panic!("the mailbox is open"));
         let outcome = outcome.await.unwrap();
         tasks.cancel();
         tasks.ended().await;

@@ -10,8 +10,8 @@
 //! With no file descriptor left it stays there, and the next call fails at once too. Tokio's `accept` waits while nobody has come and hands on every
 //! other error, also that of a socket that finds no place in epoll, which it has closed.
 
-mod places;
-mod trouble;
+mod backoff;
+mod limit;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-pub use places::{Permit, ConnectionLimit, WhenFull};
+pub use limit::{ConnectionLimit, Permit, WhenFull};
 
 use super::mailbox::Receiver;
 use super::{Clock, Stream, SystemClock};
-use trouble::AcceptBackoff;
+use backoff::AcceptBackoff;
 
 /// Binds a port; `0` takes a free one. The kernel keeps up to `backlog` connections until they are accepted. Must be called inside the runtime.
 ///

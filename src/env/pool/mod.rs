@@ -12,7 +12,7 @@
 //! served by one (`device.rs`).
 
 mod device;
-mod fair;
+mod scheduler;
 
 use std::io;
 use std::path::Path;
@@ -24,7 +24,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use device::Devices;
-use fair::{FairScheduler, ShareId};
+use scheduler::{FairScheduler, ShareId};
 
 pub use device::Device;
 
@@ -145,7 +145,11 @@ impl IoPool {
     #[must_use]
     pub fn share(&self, weight: usize, limit: usize) -> PoolShare {
         let id = self.queue.scheduler().add_share(weight);
-        PoolShare { registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id }), in_flight: Arc::default(), limit: limit.max(1) }
+        PoolShare {
+            registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id }),
+            in_flight: Arc::default(),
+            limit: limit.max(1),
+        }
     }
 
     /// The device of a path, whose syncs all shares of the pool have in common.

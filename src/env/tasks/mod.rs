@@ -3,10 +3,10 @@
 //! Tasks of brokers take turns (`turns.rs`), so that their brokers share the threads by weight (`fair.rs`). A disk that hangs keeps its
 //! own brokers' tasks waiting, not those of others (`disk.rs`, `reserve.rs`).
 
-mod disk;
-mod fair;
-mod reserve;
-mod turns;
+mod cpu_shares;
+mod fair_task;
+mod hung_disk;
+mod spare_worker;
 mod yielding;
 
 use std::future::Future;
@@ -19,9 +19,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use disk::DiskWatchdog;
-use fair::{CpuShare, CpuShares};
-use turns::FairTask;
+use cpu_shares::{CpuShare, CpuShares};
+use fair_task::FairTask;
+use hung_disk::DiskWatchdog;
 pub use yielding::{let_others_run, let_sockets_be_polled};
 
 /// What a task is for; the closed list of all tasks of the process.
@@ -157,7 +157,7 @@ impl Tasks {
     /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per runtime,
     /// which needs one more worker than are to run tasks.
     pub fn start_spare_worker(&self) {
-        reserve::start(Arc::clone(&self.disk_watchdog));
+        spare_worker::start(Arc::clone(&self.disk_watchdog));
     }
 
     /// Starts a task; a panic in it is caught, logged and returned to whoever joins it.

@@ -193,7 +193,8 @@ impl Table {
         let is_registered = |topic: &str| {
             self.topics.get(topic).is_some_and(|topic| topic.queues.contains_key(registration.name.as_str()))
         };
-        let new_topics = registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
+        let new_topics =
+            registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
         if new_topics > capacity { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 

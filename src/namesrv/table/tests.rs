@@ -34,7 +34,7 @@ enum Step {
     Route(&'static str),
 }
 
-use Step::{Close, Delete, Heartbeat, Permission, Register, Route, Elapse, RegisterTopic, Unregister};
+use Step::{Close, Delete, Elapse, Heartbeat, Permission, Register, RegisterTopic, Route, Unregister};
 
 const CLUSTER: &str = "c";
 
@@ -136,7 +136,8 @@ impl Scenario {
     }
 
     fn record_removal(&mut self, removed: Removed) {
-        self.output.extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
+        self.output
+            .extend(removed.brokers.iter().map(|(identity, _)| format!("{}:{} gone", identity.name, identity.id)));
         self.output.extend(removed.notify.into_iter().map(push));
     }
 
@@ -300,8 +301,14 @@ fn wiped_write_permission_survives_registrations() {
     let back = [Close(1), more.clone(), Permission("a", WritePermission::Add), register("a", 0, "h1", 1).version(0, 3)];
     check([&wiped[..], &[more]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
     check([&wiped[..], &back[..2]].concat(), &[two_topics, "a:0 gone", "a 0=h1", "T a=4", "U a=4", "V a=4"]);
-    check([&wiped[..], &back].concat(), &[two_topics, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"]);
-    check([&wiped[..], &[Permission("a", WritePermission::Add)]].concat(), &[two_topics, two_topics, "a 0=h1", "T a=6", "U a=6"]);
+    check(
+        [&wiped[..], &back].concat(),
+        &[two_topics, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"],
+    );
+    check(
+        [&wiped[..], &[Permission("a", WritePermission::Add)]].concat(),
+        &[two_topics, two_topics, "a 0=h1", "T a=6", "U a=6"],
+    );
     let deleted = [&wiped[..], &[Delete("T", None), register("a", 0, "h1", 1)]].concat();
     check(deleted, &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
     check([Permission("nobody", WritePermission::Wipe)], &["0 topics of nobody"]);

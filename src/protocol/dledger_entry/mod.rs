@@ -143,17 +143,28 @@ pub enum EntryCorruption {
 }
 
 /// Looks at what stands at `position`, with `room` bytes from there to the end of its file; `last` is the entry before it.
-pub(crate) fn parse(bytes: &[u8], position: PhysicalOffset, remaining: usize, last: Option<EntryId>) -> ParsedEntry<'_> {
+pub(crate) fn parse(
+    bytes: &[u8],
+    position: PhysicalOffset,
+    remaining: usize,
+    last: Option<EntryId>,
+) -> ParsedEntry<'_> {
     match parse_any(bytes, position, remaining, last) {
         ParsedEntry::Entry(entry) if entry.kind == EntryKind::Message => {
-            check_record(entry.body, position + HEADER_BYTES as i64).map_or_else(ParsedEntry::Corrupt, |()| ParsedEntry::Entry(entry))
+            check_record(entry.body, position + HEADER_BYTES as i64)
+                .map_or_else(ParsedEntry::Corrupt, |()| ParsedEntry::Entry(entry))
         }
         other => other,
     }
 }
 
 /// The same whatever entries carry: those of a Controller are no records.
-pub(crate) fn parse_any(bytes: &[u8], position: PhysicalOffset, remaining: usize, last: Option<EntryId>) -> ParsedEntry<'_> {
+pub(crate) fn parse_any(
+    bytes: &[u8],
+    position: PhysicalOffset,
+    remaining: usize,
+    last: Option<EntryId>,
+) -> ParsedEntry<'_> {
     if remaining < BLANK_BYTES {
         return ParsedEntry::Corrupt(EntryCorruption::NoBlank);
     }
@@ -217,7 +228,9 @@ fn check_record(body: &[u8], position: PhysicalOffset) -> Result<(), EntryCorrup
 pub(crate) fn looks_like_later_entry(bytes: &[u8], position: PhysicalOffset, last: Option<EntryId>) -> bool {
     matches!(read_i32(bytes, 0), Some(MAGIC_MESSAGE | MAGIC_NOOP | MAGIC_MEMBERSHIP_CHANGE))
         && read_i64(bytes, 24) == Some(position.0)
-        && read_i32(bytes, 4).zip(read_i32(bytes, 44)).is_some_and(|(size, body)| body >= 0 && size == body.saturating_add(48))
+        && read_i32(bytes, 4)
+            .zip(read_i32(bytes, 44))
+            .is_some_and(|(size, body)| body >= 0 && size == body.saturating_add(48))
         && read_i64(bytes, 8).is_some_and(|index| index > last.map_or(-1, |last| last.index))
 }
 
@@ -306,7 +319,10 @@ mod tests {
         let mut bytes = sample();
         bytes[body] ^= 1;
         let found = parse(&bytes, POSITION, 1000, Some(LAST));
-        assert!(matches!(found, ParsedEntry::Corrupt(EntryCorruption::Record(RecordError::BadCrc { .. }))), "{found:?}");
+        assert!(
+            matches!(found, ParsedEntry::Corrupt(EntryCorruption::Record(RecordError::BadCrc { .. }))),
+            "{found:?}"
+        );
     }
 
     #[test]

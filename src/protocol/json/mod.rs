@@ -95,7 +95,8 @@ struct OpenContainer {
 
 impl<'b> Rewriter<'b> {
     fn rewrite(input: &'b [u8]) -> Result<Vec<u8>, JsonError> {
-        let mut rewriter = Rewriter { input, position: 0, out: Vec::with_capacity(input.len() + 64), open_containers: Vec::new() };
+        let mut rewriter =
+            Rewriter { input, position: 0, out: Vec::with_capacity(input.len() + 64), open_containers: Vec::new() };
         rewriter.value()?;
         while let Some(open) = rewriter.open_containers.last().copied() {
             rewriter.member(open)?;

@@ -70,8 +70,8 @@ impl<'p> Directives<'p> {
                 key::SHARDING_KEY => directives.ordered = true,
                 key::KEYS | key::TAGS => {}
                 name => {
-                    directives.has_broker_properties |=
-                        Directives::BROKER_PROPERTIES.contains(&name) || Directives::DELIVERY_PROPERTIES.contains(&name);
+                    directives.has_broker_properties |= Directives::BROKER_PROPERTIES.contains(&name)
+                        || Directives::DELIVERY_PROPERTIES.contains(&name);
                 }
             }
         }

@@ -83,7 +83,9 @@ mod tests {
     use super::*;
 
     fn roster(members: &[(&str, u32, u32)]) -> Roster {
-        let entry = |(group, member, incarnation): &(&str, u32, u32)| (((*group).into(), MemberId(*member)), Incarnation(*incarnation));
+        let entry = |(group, member, incarnation): &(&str, u32, u32)| {
+            (((*group).into(), MemberId(*member)), Incarnation(*incarnation))
+        };
         Roster(members.iter().map(entry).collect())
     }
 

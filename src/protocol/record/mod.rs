@@ -373,8 +373,11 @@ impl<'a> Reader<'a> {
     }
 
     fn host(&mut self, field: &'static str, v6: bool) -> Result<SocketAddr, RecordError> {
-        let ip: IpAddr =
-            if v6 { Ipv6Addr::from(self.read_array::<16>()?).into() } else { Ipv4Addr::from(self.read_array::<4>()?).into() };
+        let ip: IpAddr = if v6 {
+            Ipv6Addr::from(self.read_array::<16>()?).into()
+        } else {
+            Ipv4Addr::from(self.read_array::<4>()?).into()
+        };
         let port = u16::try_from(u32::from_be_bytes(self.read_array()?));
         let port = port.map_err(|_| RecordError::Malformed { field })?;
         Ok(SocketAddr::new(ip, port))

@@ -111,7 +111,9 @@ impl Expression {
                 scans[*property] += 1;
                 0
             }
-            Expression::Negative(operand) | Expression::Not(operand) | Expression::IsNull(operand) => operand.cost(scans),
+            Expression::Negative(operand) | Expression::Not(operand) | Expression::IsNull(operand) => {
+                operand.cost(scans)
+            }
             Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scans),
             Expression::Equal(operands) => match &**operands {
                 // The comparison ends with the literal, however long the property is.
@@ -154,7 +156,9 @@ impl Expression {
             }
             Expression::Condition(property) => Ok(properties[*property].map(|_| false)),
             Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|holds| !holds)),
-            Expression::And(conditions) => short_circuit(false, conditions.iter().map(|item| item.evaluate(properties))),
+            Expression::And(conditions) => {
+                short_circuit(false, conditions.iter().map(|item| item.evaluate(properties)))
+            }
             Expression::Or(conditions) => short_circuit(true, conditions.iter().map(|item| item.evaluate(properties))),
             Expression::Equal(operands) => {
                 let [left, right] = &**operands;
@@ -202,7 +206,12 @@ fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> ConditionResu
     }
 }
 
-fn evaluate_comparison<'a>(op: ComparisonOp, left: Option<Value<&str>>, right: &'a Expression, properties: &Properties<'a>) -> ConditionResult {
+fn evaluate_comparison<'a>(
+    op: ComparisonOp,
+    left: Option<Value<&str>>,
+    right: &'a Expression,
+    properties: &Properties<'a>,
+) -> ConditionResult {
     let Some(left) = left else { return Ok(None) };
     let Some(right) = right.value(properties)? else { return Ok(None) };
     Ok(Some(op.is_satisfied_by(compare_numeric(left, right)?)))
@@ -210,7 +219,11 @@ fn evaluate_comparison<'a>(op: ComparisonOp, left: Option<Value<&str>>, right: &
 
 fn between<'a>([value, low, high]: &'a [Expression; 3], negated: bool, properties: &Properties<'a>) -> ConditionResult {
     let value = value.value(properties)?;
-    let ops = if negated { [ComparisonOp::Less, ComparisonOp::Greater] } else { [ComparisonOp::GreaterOrEqual, ComparisonOp::LessOrEqual] };
+    let ops = if negated {
+        [ComparisonOp::Less, ComparisonOp::Greater]
+    } else {
+        [ComparisonOp::GreaterOrEqual, ComparisonOp::LessOrEqual]
+    };
     let bounds = ops.into_iter().zip([low, high]);
     short_circuit(negated, bounds.map(|(op, bound)| evaluate_comparison(op, value, bound, properties)))
 }

@@ -16,9 +16,9 @@
 //! Different: digits of other scripts and hexadecimal fractions in properties are no numbers here.
 
 mod expression;
-mod grammar;
+mod lexer;
+mod parser;
 mod value;
-mod words;
 
 use std::fmt;
 
@@ -82,7 +82,7 @@ impl Filter {
     /// # Errors
     /// [`SyntaxError`] with the place.
     pub fn parse(text: &str) -> Result<Filter, SyntaxError> {
-        grammar::parse(text)
+        parser::parse(text)
     }
 
     /// How many characters count, if others follow.

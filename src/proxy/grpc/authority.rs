@@ -3,8 +3,8 @@
 //!
 //! No length on the wire changes. Decoded, the value is no longer than before, so HPACK's table keeps all that the client thinks it has.
 
-use super::head::PendingMetadata;
-use super::sieve::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
+use super::header_filter::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
+use super::metadata::PendingMetadata;
 
 // RFC 9113.
 const PREFACE_BYTES: usize = 24;
@@ -45,7 +45,13 @@ enum LiteralKind {
 
 impl Default for AuthorityMask {
     fn default() -> AuthorityMask {
-        AuthorityMask { frame_header: [0; FRAME_HEADER_BYTES], header_filled: 0, frame_remaining: PREFACE_BYTES, state: HpackState::Ignored, was_padded: false }
+        AuthorityMask {
+            frame_header: [0; FRAME_HEADER_BYTES],
+            header_filled: 0,
+            frame_remaining: PREFACE_BYTES,
+            state: HpackState::Ignored,
+            was_padded: false,
+        }
     }
 }
 
@@ -55,8 +61,16 @@ impl AuthorityMask {
     pub fn filter_headers(&mut self, bytes: &mut [u8], pending: &mut PendingMetadata) -> usize {
         let (mut read, mut kept) = (0, 0);
         while let rest @ [_, ..] = &mut bytes[read..] {
-            let chunk_len = rest.len().min(if self.frame_remaining > 0 { self.frame_remaining } else { FRAME_HEADER_BYTES - self.header_filled });
-            let filtered = if self.frame_remaining == 0 && self.header_filled == 0 { sieve::filter_frame(rest, pending) } else { None };
+            let chunk_len = rest.len().min(if self.frame_remaining > 0 {
+                self.frame_remaining
+            } else {
+                FRAME_HEADER_BYTES - self.header_filled
+            });
+            let filtered = if self.frame_remaining == 0 && self.header_filled == 0 {
+                header_filter::filter_frame(rest, pending)
+            } else {
+                None
+            };
             let (consumed, retained) = filtered.unwrap_or((chunk_len, chunk_len));
             self.apply(&mut rest[..retained]);
             if kept < read {
@@ -77,7 +91,10 @@ impl AuthorityMask {
             } else {
                 match self.state {
                     HpackState::Ignored => taken = self.frame_remaining.min(bytes.len()),
-                    HpackState::Bytes { kind: kind @ (LiteralKind::OtherName | LiteralKind::OtherValue), remaining } => {
+                    HpackState::Bytes {
+                        kind: kind @ (LiteralKind::OtherName | LiteralKind::OtherValue),
+                        remaining,
+                    } => {
                         taken = self.frame_remaining.min(bytes.len()).min(remaining as usize);
                         self.state = kind.state_with_remaining(remaining - taken as u32);
                     }
@@ -129,16 +146,26 @@ impl HpackState {
                     LiteralKind::Authority => *byte &= 0x7f,
                     _ => {}
                 }
-                if number < 0x7f { kind.state_with_remaining(number) } else { HpackState::RestOfLength { kind, length: number, shift: 0 } }
+                if number < 0x7f {
+                    kind.state_with_remaining(number)
+                } else {
+                    HpackState::RestOfLength { kind, length: number, shift: 0 }
+                }
             }
             HpackState::RestOfLength { shift: 21.., .. } | HpackState::Ignored => HpackState::Ignored,
             HpackState::RestOfLength { kind, length, shift } => {
                 let length = length + (number << shift);
-                if high_bit { HpackState::RestOfLength { kind, length, shift: shift + 7 } } else { kind.state_with_remaining(length) }
+                if high_bit {
+                    HpackState::RestOfLength { kind, length, shift: shift + 7 }
+                } else {
+                    kind.state_with_remaining(length)
+                }
             }
             HpackState::Bytes { mut kind, remaining } => {
                 match kind {
-                    LiteralKind::Name if *byte != AUTHORITY_NAME[AUTHORITY_NAME.len() - remaining as usize] => kind = LiteralKind::OtherName,
+                    LiteralKind::Name if *byte != AUTHORITY_NAME[AUTHORITY_NAME.len() - remaining as usize] => {
+                        kind = LiteralKind::OtherName
+                    }
                     LiteralKind::Authority => *byte = b'x',
                     _ => {}
                 }

@@ -15,9 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use tokio::time::timeout;
 
-use super::frames::{FrameError, FrameDecoder, encode_frame};
-use super::head::CallMetadata;
-use super::port::Peer;
+use super::frames::{FrameDecoder, FrameError, encode_frame};
+use super::listener::Peer;
+use super::metadata::CallMetadata;
 use crate::protocol::codes::language;
 use crate::proxy::api::Code;
 use crate::proxy::budget::Charge;
@@ -115,7 +115,11 @@ impl Caller {
     pub fn id(&self) -> Result<&str, Error> {
         let id = &*self.id;
         require!(!id.is_empty(), ClientIdRequired, "client id cannot be empty; set the header x-mq-client-id");
-        require!(id.len() <= CLIENT_ID_BYTES_MAX, ClientIdRequired, "x-mq-client-id has more than {CLIENT_ID_BYTES_MAX} bytes");
+        require!(
+            id.len() <= CLIENT_ID_BYTES_MAX,
+            ClientIdRequired,
+            "x-mq-client-id has more than {CLIENT_ID_BYTES_MAX} bytes"
+        );
         Ok(id)
     }
 

@@ -12,9 +12,9 @@ use http::Request;
 use prost::Message;
 
 use super::call::{REQUEST_BYTES_MAX, SMALL_MESSAGE_BYTES};
-use super::frames::{fields, encode_frame};
-use super::head::CallMetadata;
-use super::port::Peer;
+use super::frames::{encode_frame, fields};
+use super::listener::Peer;
+use super::metadata::CallMetadata;
 use super::{Call, GrpcFailure, Responses, health, reflection};
 use crate::proxy::Error;
 use crate::proxy::api::{self, Code};
@@ -54,7 +54,8 @@ macro_rules! unary {
 
 async fn respond(responses: &mut Responses, result: Result<(Code, Vec<u8>), Error>) -> Result<Code, GrpcFailure> {
     // Every response has its status in the same field.
-    let error_response = |error: Error| (error.code(), encode_frame(&api::HeartbeatResponse { status: Some(error.status()) }));
+    let error_response =
+        |error: Error| (error.code(), encode_frame(&api::HeartbeatResponse { status: Some(error.status()) }));
     let (code, frame) = result.unwrap_or_else(error_response);
     responses.charge_and_write(frame).await.map(|()| code)
 }

@@ -11,16 +11,16 @@
 //! account; a client that does not read loses its own call and holds up no other.
 
 pub mod authority;
+mod buffered_socket;
 mod call;
 pub mod frames;
-pub mod head;
+mod header_filter;
 mod health;
+mod listener;
+pub mod metadata;
 mod methods;
-mod port;
 mod reflection;
-mod sieve;
-mod wakes;
-mod wire;
+mod wake_coalescing;
 
 pub(super) use call::{Call, Caller, GrpcFailure, Responses};
-pub(super) use port::{accept, spawn_connection};
+pub(super) use listener::{accept, spawn_connection};

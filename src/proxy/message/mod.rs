@@ -6,11 +6,11 @@
 //!
 //! Invariant: the properties are those that Java's Proxy stores, so consumers of both protocols read what producers of both have sent.
 
-mod delivered;
-mod sent;
+mod inbound;
+mod outbound;
 
-pub(super) use delivered::{to_grpc_message, message_id};
-pub(super) use sent::{ValidatedMessage, check_lite_topic};
+pub(super) use inbound::{ValidatedMessage, check_lite_topic};
+pub(super) use outbound::{message_id, to_grpc_message};
 
 use super::api::MessageType;
 use crate::protocol::properties::key;

@@ -35,7 +35,12 @@ impl QueueLayout {
 
     /// The layout when only these brokers are writable. Any other keeps its queues until it has been away for
     /// `timeout` milliseconds.
-    pub fn updated<'a>(&self, writable: impl Iterator<Item = (&'a str, u16)>, now: Millis, timeout: i64) -> QueueLayout {
+    pub fn updated<'a>(
+        &self,
+        writable: impl Iterator<Item = (&'a str, u16)>,
+        now: Millis,
+        timeout: i64,
+    ) -> QueueLayout {
         let kept = self.brokers.iter().filter_map(|(name, entry)| {
             // A time in the future comes from a clock that was ahead, and must not prolong the timeout.
             let since = entry.away_since.map_or(now.0, |since| since.min(now.0));
@@ -106,10 +111,15 @@ mod tests {
         let complete = updated_at(&QueueLayout::default(), &BOTH, 0);
         let waiting = updated_at(&complete, &ONE, 5_000);
         assert!(waiting.matches(ONE.into_iter()) && !complete.matches(ONE.into_iter()));
-        assert_eq!((key_assignments(&waiting), waiting.absent_brokers().collect()), (key_assignments(&complete), vec!["a"]));
+        assert_eq!(
+            (key_assignments(&waiting), waiting.absent_brokers().collect()),
+            (key_assignments(&complete), vec!["a"])
+        );
         assert_eq!(updated_at(&waiting, &ONE, 5_099), waiting);
         let reduced = updated_at(&waiting, &ONE, 5_100);
-        assert!(key_assignments(&reduced).iter().all(|(broker, _)| *broker == "b") && reduced.version > waiting.version);
+        assert!(
+            key_assignments(&reduced).iter().all(|(broker, _)| *broker == "b") && reduced.version > waiting.version
+        );
     }
 
     #[test]

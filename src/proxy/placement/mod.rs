@@ -21,7 +21,7 @@ use super::api::Code;
 use super::brokers::{SHORT_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
 use super::routes::{CACHE_MAX_AGE, Master, Route};
-use super::{Error, Shared, catalogue, locked};
+use super::{Error, Shared, locked, metadata};
 use crate::env::TaskKind;
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUTS};
@@ -111,7 +111,8 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
     let mut deleted = Vec::new();
     for master in masters {
         if missing.contains(&&*master.name) {
-            let response = shared.brokers.request_with_timeout(master, catalogue::topic_config_request(topic), SHORT_TIMEOUT).await;
+            let response =
+                shared.brokers.request_with_timeout(master, metadata::topic_config_request(topic), SHORT_TIMEOUT).await;
             if matches!(response, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
                 deleted.push(master.name.to_string());
             }
@@ -127,7 +128,9 @@ async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &Que
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
     let cached = cached.unwrap_or_default();
     let mut missing: Vec<&str> = stored.brokers.keys().chain(cached.brokers.keys()).map(String::as_str).collect();
-    missing.retain(|name| cached.absent_brokers().chain(writable_brokers(route).map(|(name, _)| name)).all(|other| other != *name));
+    missing.retain(|name| {
+        cached.absent_brokers().chain(writable_brokers(route).map(|(name, _)| name)).all(|other| other != *name)
+    });
     if missing.is_empty() {
         return Vec::new();
     }
@@ -176,7 +179,8 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
         Some(_) => {
             let is_change = layout != *cached;
-            shared.spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
+            shared
+                .spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
         }
     }
     log_changes(topic, &cached, &layout);

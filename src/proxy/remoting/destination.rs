@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn producer_and_consumer_requests_are_forwarded() {
-        use crate::protocol::requests::{Requirement, Port};
+        use crate::protocol::requests::{Port, Requirement};
         // Of tools, and of lite consumers, which only gRPC has.
         let others = [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
         for code in 0..=300_000 {
@@ -128,7 +128,9 @@ mod tests {
             let is_forwarded = || refusal() != Some(response::REQUEST_CODE_NOT_SUPPORTED);
             match needs {
                 Some(Requirement::Nothing) => {}
-                Some(Requirement::Tables | Requirement::Rewind | Requirement::Source) => assert!(!is_forwarded(), "{code}"),
+                Some(Requirement::Tables | Requirement::Rewind | Requirement::Source) => {
+                    assert!(!is_forwarded(), "{code}")
+                }
                 Some(_) => assert_eq!(is_forwarded(), !others.contains(&code), "{code}"),
                 None => assert_eq!(is_forwarded(), code == request::GET_ROUTEINFO_BY_TOPIC, "{code}"),
             }

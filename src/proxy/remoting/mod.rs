@@ -69,11 +69,15 @@ impl Service for RemotingService {
 }
 
 impl Greeter for RemotingService {
-    fn greet(&self, AcceptedConnection { stream, permit }: AcceptedConnection) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>> {
+    fn greet(
+        &self,
+        AcceptedConnection { stream, permit }: AcceptedConnection,
+    ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>> {
         let shared = &self.shared;
         Box::pin(async move {
             let mut stream = handshake(stream, &shared.tls, &shared.transport).await?;
-            let first = tokio::time::timeout(shared.transport.limits().idle, stream.look_ahead(HTTP2_PREFACE_START.len()));
+            let first =
+                tokio::time::timeout(shared.transport.limits().idle, stream.look_ahead(HTTP2_PREFACE_START.len()));
             if !(first.await.ok()?.ok()?.starts_with(HTTP2_PREFACE_START) && shared.options.grpc_on_remoting_port) {
                 return Some(AcceptedConnection { stream, permit });
             }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::destination::{self, Destination};
-use super::link::{ForwardRequest, Link};
 use super::error_response;
+use super::link::{ForwardRequest, Link};
 use crate::env::TaskKind;
 use crate::env::mailbox::{self, Sender, oneshot};
 use crate::protocol::body::heartbeat::HeartbeatData;
@@ -80,7 +80,9 @@ impl Relay {
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
         match destination::resolve(&command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, ForwardRequest { command, reply }),
-            Ok(destination) => Arc::clone(&self).spawn_in_order(self.serve(destination, ForwardRequest { command, reply })),
+            Ok(destination) => {
+                Arc::clone(&self).spawn_in_order(self.serve(destination, ForwardRequest { command, reply }))
+            }
             Err(refused) => reply.respond(*refused),
         }
     }
@@ -119,7 +121,8 @@ impl Relay {
     }
 
     fn forward(self: &Arc<Self>, broker: &str, job: ForwardRequest) {
-        let busy = |job: ForwardRequest, reason: String| job.reply.respond(error_response(response::SYSTEM_BUSY, reason));
+        let busy =
+            |job: ForwardRequest, reason: String| job.reply.respond(error_response(response::SYSTEM_BUSY, reason));
         let mut state = self.state();
         if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
             let (link, jobs) = mailbox::bounded(JOBS_MAX);
@@ -147,14 +150,17 @@ impl Relay {
     async fn serve(self: Arc<Self>, destination: Destination, ForwardRequest { command, reply }: ForwardRequest) {
         let candidates = match destination {
             Destination::Route => return reply.respond(self.route(command).await.unwrap_or_else(identity)),
-            Destination::Heartbeat => return reply.respond(self.handle_heartbeat(command).await.unwrap_or_else(identity)),
+            Destination::Heartbeat => {
+                return reply.respond(self.handle_heartbeat(command).await.unwrap_or_else(identity));
+            }
             Destination::Unregister => return reply.respond(self.unregister(&command).await),
             Destination::Broker(broker) => Ok(vec![broker]),
             Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
             Destination::BrokerOfGroup(group) => Ok(self.brokers_of_group(&group).await),
-            Destination::EachBrokerOf(topic) => {
-                self.brokers_of(&topic).await.map(|brokers| Vec::from_iter(self.next_broker_for_query(brokers, &command)))
-            }
+            Destination::EachBrokerOf(topic) => self
+                .brokers_of(&topic)
+                .await
+                .map(|brokers| Vec::from_iter(self.next_broker_for_query(brokers, &command))),
             Destination::OnlyBrokerOf(topic) => match self.brokers_of(&topic).await {
                 Ok(brokers) if brokers.len() > 1 => Err(destination::broker_not_named()),
                 found => found,
@@ -227,12 +233,17 @@ impl Relay {
 
     /// Not from the cache: clients keep routes themselves, and ask when they need a new one.
     async fn route(&self, command: Command) -> ResponseResult {
-        let response = self.shared.routes.request_any(command).await.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        let response = self
+            .shared
+            .routes
+            .request_any(command)
+            .await
+            .map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         if response.code != response::SUCCESS {
             return Err(response);
         }
-        let mut route: TopicRouteData =
-            json::from_java(&response.body.to_bytes()).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        let mut route: TopicRouteData = json::from_java(&response.body.to_bytes())
+            .map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let address = advertised_address(&self.shared.options.remoting_access, self.client.local());
         for broker in &mut route.broker_datas {
             broker.broker_addrs.values_mut().for_each(|broker_address| broker_address.clone_from(&address));
@@ -248,10 +259,14 @@ impl Relay {
             let remark = format!("a heartbeat through a Proxy has at most {HEARTBEAT_BYTES_MAX} bytes");
             return Err(error_response(response::SYSTEM_ERROR, remark));
         }
-        let data: HeartbeatData = json::from_java(&body).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        let data: HeartbeatData =
+            json::from_java(&body).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let groups: Vec<String> = data.consumer_data_set.iter().map(|data| data.group_name.clone()).collect();
         let mut brokers = std::mem::take(&mut self.state().routed_brokers);
-        if !self.heartbeat().is_some_and(|last| last.data == data && received_at < last.received_at + HEARTBEAT_DEDUP_WINDOW) {
+        if !self
+            .heartbeat()
+            .is_some_and(|last| last.data == data && received_at < last.received_at + HEARTBEAT_DEDUP_WINDOW)
+        {
             self.state().heartbeat = Some(Arc::new(Heartbeat { command, data, received_at }));
         } else if brokers.is_empty() {
             return Ok(Command::default());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{required_group, lite, settings};
+use super::{lite, required_group, settings};
 use crate::proxy::Error;
 use crate::proxy::api::{self, ClientType, Code, TelemetryCommand, telemetry_command::Command};
 use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
@@ -35,7 +35,10 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
     outcome
 }
 
-async fn run_telemetry(Call { caller, requests, responses }: &mut Call, session: &Arc<Session>) -> Result<Code, GrpcFailure> {
+async fn run_telemetry(
+    Call { caller, requests, responses }: &mut Call,
+    session: &Arc<Session>,
+) -> Result<Code, GrpcFailure> {
     let outbox = session.open_outbox(&caller.peer.responses);
     responses.open()?;
     loop {
@@ -119,7 +122,11 @@ pub(in crate::proxy) async fn terminate(
 ) -> Result<api::NotifyClientTerminationResponse, Error> {
     if let Some(session) = caller.shared().sessions.find(caller.id()?) {
         lite::unsubscribe(caller, &session).await;
-        session::end_session(caller.shared(), &session, VisibilityChange { millis: FINAL_ACK_GRACE_MILLIS, ..VisibilityChange::RELEASE });
+        session::end_session(
+            caller.shared(),
+            &session,
+            VisibilityChange { millis: FINAL_ACK_GRACE_MILLIS, ..VisibilityChange::RELEASE },
+        );
     }
     Ok(api::NotifyClientTerminationResponse::default())
 }

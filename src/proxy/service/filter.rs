@@ -70,5 +70,6 @@ fn illegal_tags(error: FilterError) -> Error {
 
 /// Brokers compare only the hashes of tags.
 pub(super) fn matches_tags(subscription: &SubscriptionData, record: &RecordView<'_>) -> bool {
-    subscription.tags_set.is_empty() || record.property(key::TAGS).is_some_and(|tag| subscription.tags_set.contains(tag))
+    subscription.tags_set.is_empty()
+        || record.property(key::TAGS).is_some_and(|tag| subscription.tags_set.contains(tag))
 }

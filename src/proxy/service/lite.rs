@@ -7,9 +7,9 @@ use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscription
 use crate::protocol::codes::request;
 use crate::proxy::api::{self, Code, LiteSubscriptionAction as Action, offset_option::OffsetType};
 use crate::proxy::brokers::{RESPONSE_TIMEOUT, command_with_body};
-use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
+use crate::proxy::metadata::{self, Group};
 use crate::proxy::routes::CACHE_MAX_AGE;
 use crate::proxy::session::{ClientProfile, Session};
 use crate::proxy::{Error, Shared, message};
@@ -32,7 +32,7 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     };
     request.lite_topic_set.iter().try_for_each(|name| message::check_lite_topic(name, &shared.options))?;
     let route = shared.routes.topic(topic).await?;
-    let group = catalogue::group(shared, name, Some(&route), CACHE_MAX_AGE).await?;
+    let group = metadata::group(shared, name, Some(&route), CACHE_MAX_AGE).await?;
     check_parent_topic(&group, topic)?;
     let (count, quota) = (request.lite_topic_set.len(), group.lite_quota().unsigned_abs() as usize);
     require!(
@@ -55,7 +55,8 @@ pub(in crate::proxy) async fn sync_lite_subscription(
 
 /// Ends the subscriptions of a client that leaves, if it is a lite consumer.
 pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
-    let (ClientProfile { group: Some(group), is_lite: true, mut topics }, Ok(client)) = (session.profile(), caller.id())
+    let (ClientProfile { group: Some(group), is_lite: true, mut topics }, Ok(client)) =
+        (session.profile(), caller.id())
     else {
         return;
     };
@@ -86,10 +87,12 @@ pub(super) fn check_parent_topic(group: &Group, topic: &str) -> Result<(), Error
 /// One that fails does not keep the change from the others.
 async fn send_to_brokers(shared: &Shared, session: &Arc<Session>, change: LiteSubscription) -> Result<(), Error> {
     let route = shared.routes.topic(&change.topic).await?;
-    let command = command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
+    let command =
+        command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
     let mut outcome = Ok(());
     for broker_queues in route.readable() {
-        outcome = outcome.and(session.call(shared, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop));
+        outcome =
+            outcome.and(session.call(shared, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop));
     }
     outcome
 }

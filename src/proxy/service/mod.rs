@@ -8,19 +8,19 @@
 //!
 //! Invariant: a call says OK only after the broker has. As in Java, the namespace of a topic or group is repeated and means nothing.
 
+mod ack;
 mod client;
 mod filter;
 mod lite;
-mod outcome;
-mod popped;
+mod pop_response;
 mod receive;
 mod route;
 mod send;
 mod settings;
 
+pub(super) use ack::{acknowledge, change_invisible, dead_letter};
 pub(super) use client::{heartbeat, telemetry, terminate};
 pub(super) use lite::sync_lite_subscription;
-pub(super) use outcome::{acknowledge, change_invisible, dead_letter};
 pub(super) use receive::receive;
 pub(super) use route::{assignment, route};
 pub(super) use send::{end_transaction, recall, send};
@@ -62,7 +62,11 @@ fn checked_topic(Resource { resource_namespace, name }: &Resource) -> Result<&st
         Error::Refused(Code::IllegalTopic, reason)
     })?;
     require!(!topic_name::is_system(name), IllegalTopic, "cannot access system topic; {name} is reserved");
-    require!(resource_namespace.len() <= NAME_BYTES_MAX, IllegalTopic, "a namespace has at most {NAME_BYTES_MAX} bytes");
+    require!(
+        resource_namespace.len() <= NAME_BYTES_MAX,
+        IllegalTopic,
+        "a namespace has at most {NAME_BYTES_MAX} bytes"
+    );
     Ok(name)
 }
 
@@ -88,8 +92,13 @@ fn required_group(group: &Option<Resource>) -> Result<&str, Error> {
 }
 
 fn invisible_millis(shared: &Shared, requested: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
-    let (requested, min, max) = (requested.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
-    require!(requested >= min, IllegalInvisibleTime, "the invisibleTime is too small. min is {min}; it is {requested} ms");
+    let (requested, min, max) =
+        (requested.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
+    require!(
+        requested >= min,
+        IllegalInvisibleTime,
+        "the invisibleTime is too small. min is {min}; it is {requested} ms"
+    );
     require!(
         max == 0 || requested <= max,
         IllegalInvisibleTime,

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
-use super::{filter, required_group, invisible_millis, lite, prefixed_no_queue_error, popped, required_topic};
+use super::{filter, invisible_millis, lite, pop_response, prefixed_no_queue_error, required_group, required_topic};
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
@@ -25,12 +25,12 @@ use crate::protocol::topic_name;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
 use crate::proxy::brokers::{command, ensure_success};
-use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
 use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses, frames};
-use crate::proxy::receipts::{VisibilityChange, Delivery, Receipt};
+use crate::proxy::metadata::{self, Group};
+use crate::proxy::receipts::{Delivery, Receipt, VisibilityChange};
 use crate::proxy::routes::{CACHE_MAX_AGE, Master};
-use crate::proxy::session::{self, StreamGuard, Session};
+use crate::proxy::session::{self, Session, StreamGuard};
 use crate::proxy::{Error, Shared, message};
 
 /// A poll ends so long before its client gives up.
@@ -107,8 +107,9 @@ impl<'a> ReceivePoll<'a> {
         let permits = acquire_permits(caller)?;
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
-        let mut master = route.readable_master(broker).ok_or_else(|| prefixed_no_queue_error(shared, topic, "readable"))?;
-        let group = catalogue::group(shared, group_name, Some(&route), CACHE_MAX_AGE).await?;
+        let mut master =
+            route.readable_master(broker).ok_or_else(|| prefixed_no_queue_error(shared, topic, "readable"))?;
+        let group = metadata::group(shared, group_name, Some(&route), CACHE_MAX_AGE).await?;
         let is_lite = group.lite_parent().is_some();
         if is_lite {
             lite::check_parent_topic(&group, topic)?;
@@ -124,10 +125,14 @@ impl<'a> ReceivePoll<'a> {
         if is_lite && !request.auto_renew {
             // Such clients always name the first broker, and their lite topics may be on any.
             let brokers = route.readable().count();
-            master = route.readable().nth(session.next_round_robin() % brokers).map_or(master, |broker_queues| &broker_queues.master);
+            master = route
+                .readable()
+                .nth(session.next_round_robin() % brokers)
+                .map_or(master, |broker_queues| &broker_queues.master);
             wait /= brokers as u32;
         }
-        let others = route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
+        let others =
+            route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = requested.unwrap_or(group.consume_timeout_millis());
@@ -175,7 +180,9 @@ impl<'a> ReceivePoll<'a> {
             }
         }
         match until.saturating_sub(shared.monotonic_now()) {
-            time_left if failure.code() == Code::MessageNotFound && !time_left.is_zero() => self.pop_at(&self.master, time_left).await,
+            time_left if failure.code() == Code::MessageNotFound && !time_left.is_zero() => {
+                self.pop_at(&self.master, time_left).await
+            }
             _ => Err(failure),
         }
     }
@@ -223,7 +230,9 @@ impl<'a> ReceivePoll<'a> {
             let call = call.map_err(Error::from).map_err(map_error)?;
             match call.await.map_err(Error::from).and_then(ensure_success) {
                 // The client still waits, so it is the Proxy's clock that is behind the broker's.
-                Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => born_time = 0,
+                Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => {
+                    born_time = 0
+                }
                 response => return Ok((master, response.map_err(map_error)?)),
             }
         }
@@ -272,9 +281,13 @@ impl<'a> ReceivePoll<'a> {
         Ok(request)
     }
 
-    fn decode_deliveries<'t>(&'t self, (master, response): &PopResult<'t>, body: &'t [u8]) -> Result<Vec<PoppedDelivery<'t>>, Error> {
+    fn decode_deliveries<'t>(
+        &'t self,
+        (master, response): &PopResult<'t>,
+        body: &'t [u8],
+    ) -> Result<Vec<PoppedDelivery<'t>>, Error> {
         let is_lite = self.group.lite_parent().is_some();
-        let read = if is_lite { popped::decode_lite_pop } else { popped::decode_pop };
+        let read = if is_lite { pop_response::decode_lite_pop } else { pop_response::decode_pop };
         let deliveries = read(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
             let receipt = Receipt { handle, physical_offset: record.physical_offset, is_renewed };
@@ -311,7 +324,11 @@ impl<'a> ReceivePoll<'a> {
         outcome
     }
 
-    async fn deliver(&self, response: Result<PopResult<'_>, Error>, responses: &mut Responses) -> Result<Code, GrpcFailure> {
+    async fn deliver(
+        &self,
+        response: Result<PopResult<'_>, Error>,
+        responses: &mut Responses,
+    ) -> Result<Code, GrpcFailure> {
         let response = match response {
             Ok(response) => response,
             Err(error) => return respond_with_error(self.caller.shared(), responses, error).await,
@@ -430,7 +447,8 @@ fn wait(options: &Options, requested: Option<api::Duration>, time_left: Option<D
     );
     let longest = time_left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
     let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
-    let requested = requested.map_or(longest, |requested| Duration::from_millis(requested.millis().max(0).unsigned_abs()));
+    let requested =
+        requested.map_or(longest, |requested| Duration::from_millis(requested.millis().max(0).unsigned_abs()));
     Ok(requested.clamp(shortest, longest))
 }
 

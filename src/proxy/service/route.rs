@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{NAME_BYTES_MAX, required_group, no_queue_error, required_topic};
+use super::{NAME_BYTES_MAX, no_queue_error, required_group, required_topic};
 use crate::proxy::api::{
     self, Address, AddressScheme, Assignment, Broker, Endpoints, MessageQueue, Permission, Resource,
 };
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
-use crate::proxy::routes::{CACHE_MAX_AGE, BrokerQueues};
-use crate::proxy::{Error, catalogue};
+use crate::proxy::routes::{BrokerQueues, CACHE_MAX_AGE};
+use crate::proxy::{Error, metadata};
 
 /// Addresses of an access point.
 const ADDRESSES_MAX: usize = 64;
@@ -23,13 +23,13 @@ pub(in crate::proxy) async fn route(
     let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let endpoints = endpoints(caller, request.endpoints.as_ref())?;
     let route = match shared.routes.topic_with_max_age(topic, Duration::ZERO).await {
-        Err(Error::NoRoute(_)) if shared.options.creates_topics => catalogue::create_topic(shared, topic).await?,
+        Err(Error::NoRoute(_)) if shared.options.creates_topics => metadata::create_topic(shared, topic).await?,
         result => result?,
     };
     if route.brokers.is_empty() {
         return Err(no_queue_error(shared, topic, "readable or writable"));
     }
-    let types = catalogue::message_types(shared, topic, &route, Duration::ZERO).await?;
+    let types = metadata::message_types(shared, topic, &route, Duration::ZERO).await?;
     let queues = route.brokers.iter().flat_map(|broker_queues| {
         (0..broker_queues.readable.max(broker_queues.writable).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),
@@ -50,7 +50,7 @@ pub(in crate::proxy) async fn assignment(
     if route.readable().next().is_none() {
         return Err(no_queue_error(shared, topic, "readable"));
     }
-    let group = catalogue::group(shared, group, Some(&route), CACHE_MAX_AGE).await?;
+    let group = metadata::group(shared, group, Some(&route), CACHE_MAX_AGE).await?;
     let by_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
     let assignments = route.readable().flat_map(|broker_queues| {
         let ids = 0..if by_queue { broker_queues.readable } else { 1 };
@@ -62,7 +62,12 @@ pub(in crate::proxy) async fn assignment(
 }
 
 /// One queue of a broker, or without `id` all of them.
-fn queue(topic: &Option<Resource>, broker_queues: &BrokerQueues, id: Option<u16>, endpoints: &Endpoints) -> MessageQueue {
+fn queue(
+    topic: &Option<Resource>,
+    broker_queues: &BrokerQueues,
+    id: Option<u16>,
+    endpoints: &Endpoints,
+) -> MessageQueue {
     let permission = match [broker_queues.readable, broker_queues.writable].map(|queues| id.unwrap_or(0) < queues) {
         [true, true] => Permission::ReadWrite,
         [true, false] => Permission::Read,

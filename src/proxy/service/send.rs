@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{prefixed_no_queue_error, overall_status, with_code_prefix, required_topic};
+use super::{overall_status, prefixed_no_queue_error, required_topic, with_code_prefix};
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::request;
 use crate::protocol::command::{Command, Serialization};
@@ -16,7 +16,7 @@ use crate::proxy::error::{PROXY_EXCEPTION_PREFIX, require};
 use crate::proxy::grpc::Caller;
 use crate::proxy::message::ValidatedMessage;
 use crate::proxy::routes::{CACHE_MAX_AGE, Route};
-use crate::proxy::{Error, Shared, TransactionId, catalogue, placement};
+use crate::proxy::{Error, Shared, TransactionId, metadata, placement};
 
 /// How long a broker may take for a message, within these bounds a little less than the client waits: its next attempt then avoids that broker.
 const SEND_TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -83,7 +83,7 @@ fn send_status(code: Code) -> Option<&'static str> {
 
 async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: MessageType) -> Result<(), Error> {
     if shared.options.checks_message_type && !topic_name::is_retry(topic) && !topic_name::is_dlq(topic) {
-        let (types, name) = (catalogue::message_types(shared, topic, route, CACHE_MAX_AGE).await?, kind.as_str_name());
+        let (types, name) = (metadata::message_types(shared, topic, route, CACHE_MAX_AGE).await?, kind.as_str_name());
         let expected = if let [only] = types { only.as_str_name() } else { "MIXED" };
         require!(
             types.contains(&kind),
@@ -95,7 +95,12 @@ async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: M
     Ok(())
 }
 
-async fn send_to_broker(caller: &Caller, topic: &str, route: &Route, message: &ValidatedMessage<'_>) -> Result<SendResultEntry, Error> {
+async fn send_to_broker(
+    caller: &Caller,
+    topic: &str,
+    route: &Route,
+    message: &ValidatedMessage<'_>,
+) -> Result<SendResultEntry, Error> {
     let shared = caller.shared();
     let queue = match message.order_key {
         Some(key) => placement::queue_of(shared, topic, route, key).await?,
@@ -115,7 +120,7 @@ async fn send_to_broker(caller: &Caller, topic: &str, route: &Route, message: &V
         topic,
         // Itself, so that a route that is out of date does not bring a deleted topic back.
         default_topic: topic,
-        default_topic_queue_nums: catalogue::NEW_TOPIC_QUEUES,
+        default_topic_queue_nums: metadata::NEW_TOPIC_QUEUES,
         queue_id,
         sys_flag: message.sys_flag,
         born_timestamp: message.born_timestamp,
@@ -135,9 +140,10 @@ async fn send_to_broker(caller: &Caller, topic: &str, route: &Route, message: &V
         ..SendResultEntry::default()
     };
     if is_transaction {
-        let (_, physical_offset) =
-            message_id::decode(stored.msg_id).ok_or_else(|| Error::malformed_response("msgId names no place in the log"))?;
-        entry.transaction_id = TransactionId { broker: &master.name, offset: stored.queue_offset, physical_offset }.to_string();
+        let (_, physical_offset) = message_id::decode(stored.msg_id)
+            .ok_or_else(|| Error::malformed_response("msgId names no place in the log"))?;
+        entry.transaction_id =
+            TransactionId { broker: &master.name, offset: stored.queue_offset, physical_offset }.to_string();
     }
     Ok(entry)
 }
@@ -177,12 +183,17 @@ pub(in crate::proxy) async fn recall(
     let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let route = shared.routes.topic(topic).await?;
     check_message_type(shared, topic, &route, MessageType::Delay).await?;
-    let invalid = |error| Error::Refused(Code::BadRequest, format!("{PROXY_EXCEPTION_PREFIX}{error}; use that of the send"));
+    let invalid =
+        |error| Error::Refused(Code::BadRequest, format!("{PROXY_EXCEPTION_PREFIX}{error}; use that of the send"));
     let broker = RecallHandle::decode(&request.recall_handle).map_err(invalid)?.broker;
     let broker_queues = route.brokers.iter().find(|broker_queues| *broker_queues.master.name == broker);
-    let broker_queues = broker_queues.ok_or_else(|| Error::Refused(Code::BadRequest, Error::NoMaster(broker).message()))?;
+    let broker_queues =
+        broker_queues.ok_or_else(|| Error::Refused(Code::BadRequest, Error::NoMaster(broker).message()))?;
     let header = RecallRequest { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
-    let response = shared.brokers.request(&broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext))).await?;
+    let response = shared
+        .brokers
+        .request(&broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
+        .await?;
     let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_response)?.msg_id.to_owned();
     Ok(api::RecallMessageResponse { status: None, message_id })
 }
@@ -200,8 +211,12 @@ mod tests {
             (response::SLAVE_NOT_AVAILABLE, "SLAVE_NOT_AVAILABLE", "HA_NOT_AVAILABLE; "),
         ] {
             let status = failure_status(&Error::Broker { code, remark: String::new() });
-            assert!(status.message.starts_with(&format!("send message failed, sendStatus={entry_text}; ")), "{status:?}");
-            let status = call_status(&[SendResultEntry { status: Some(status), ..SendResultEntry::default() }]).unwrap();
+            assert!(
+                status.message.starts_with(&format!("send message failed, sendStatus={entry_text}; ")),
+                "{status:?}"
+            );
+            let status =
+                call_status(&[SendResultEntry { status: Some(status), ..SendResultEntry::default() }]).unwrap();
             assert!(status.message.starts_with(call_text), "{status:?}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{checked_topic, filter, required_group, lite, required_topic};
+use super::{checked_topic, filter, lite, required_group, required_topic};
 use crate::protocol::body::group::GroupRetryPolicyType;
 use crate::proxy::api::retry_policy::Strategy;
 use crate::proxy::api::settings::PubSub;
@@ -10,8 +10,8 @@ use crate::proxy::api::{
     self, ClientType, Code, CustomizedBackoff, ExponentialBackoff, Metric, Publishing, RetryPolicy, Settings,
     Subscription,
 };
-use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
+use crate::proxy::metadata::{self, Group};
 use crate::proxy::session::ClientProfile;
 use crate::proxy::{Error, Shared};
 
@@ -48,7 +48,8 @@ fn complete_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(Cl
     let options = &shared.options;
     publishing.max_body_size = i32::try_from(options.body_bytes).unwrap_or(i32::MAX);
     publishing.validate_message_type = options.checks_message_type;
-    let topics = publishing.topics.iter().map(|topic| filter::to_subscription(checked_topic(topic)?, None, shared.wall_now()));
+    let topics =
+        publishing.topics.iter().map(|topic| filter::to_subscription(checked_topic(topic)?, None, shared.wall_now()));
     let profile = ClientProfile { group: None, is_lite: false, topics: topics.collect::<Result<_, _>>()? };
     let backoff = ExponentialBackoff {
         initial: Some(options.backoff_initial.into()),
@@ -70,7 +71,9 @@ async fn complete_consumer(
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
         // A wrong filter is refused where it is used: some clients wait for their settings for ever.
-        topics.extend(filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok());
+        topics.extend(
+            filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
+        );
         filter::yield_if_long(entry.expression.as_ref()).await;
     }
     let route = match topics.first() {
@@ -78,7 +81,7 @@ async fn complete_consumer(
         None => None,
     };
     // Asked anew: a client decides once whether it keeps the order.
-    let group = catalogue::group(shared, &name, route.as_deref(), Duration::ZERO).await?;
+    let group = metadata::group(shared, &name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),
         IllegalConsumerGroup,
@@ -108,7 +111,8 @@ fn retry_policy(group: &Group) -> RetryPolicy {
             })
         }
         GroupRetryPolicyType::Customized => {
-            let configured = policy.customized_retry_policy.map(|configured| configured.next).filter(|next| !next.is_empty());
+            let configured =
+                policy.customized_retry_policy.map(|configured| configured.next).filter(|next| !next.is_empty());
             let delays = configured.unwrap_or_else(|| DEFAULT_RETRY_SECONDS.map(|seconds| seconds * 1_000).into());
             Strategy::CustomizedBackoff(CustomizedBackoff { next: delays.into_iter().map(time).collect() })
         }

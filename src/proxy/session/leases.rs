@@ -128,7 +128,8 @@ impl Leases {
     /// A change has ended with this receipt, and with this end if it has succeeded.
     pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
         if let Some(current) = self.0.get_mut(&key(receipt)).filter(|current| current.started_at == lease.started_at) {
-            (current.receipt, current.expires_at, current.is_pending) = (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
+            (current.receipt, current.expires_at, current.is_pending) =
+                (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
         }
     }
 }
@@ -161,7 +162,11 @@ mod tests {
         assert!(due(&mut leases, 29).is_empty());
         let first = due(&mut leases, 30);
         assert_eq!((first.len(), due(&mut leases, 31).len()), (1, 0));
-        leases.finish_change(&first[0], &delivery("0 30000 60000 0 0 ours 0 0 7").receipt, Some(Duration::from_secs(90)));
+        leases.finish_change(
+            &first[0],
+            &delivery("0 30000 60000 0 0 ours 0 0 7").receipt,
+            Some(Duration::from_secs(90)),
+        );
         assert!(due(&mut leases, 59).is_empty());
         let failed = due(&mut leases, 60).remove(0);
         assert_eq!(failed.receipt, "0 30000 60000 0 0 ours 0 0 7");

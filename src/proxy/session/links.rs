@@ -13,9 +13,9 @@ use crate::protocol::codes::{request, version};
 use crate::protocol::command::Command;
 use crate::protocol::topic_name;
 use crate::proxy::api::MessageType;
-use crate::proxy::brokers::{SHORT_TIMEOUT, ensure_success, command_with_body};
+use crate::proxy::brokers::{SHORT_TIMEOUT, command_with_body, ensure_success};
 use crate::proxy::routes::{CACHE_MAX_AGE, Master};
-use crate::proxy::{Error, Shared, catalogue};
+use crate::proxy::{Error, Shared, metadata};
 use crate::remoting::Connection;
 
 /// Between heartbeats to brokers, as of remoting clients.
@@ -128,7 +128,12 @@ impl Session {
         let mut state = self.state();
         // A producer without telemetry would take checks away from those that can answer them.
         let is_present = state.outbox().is_some() || state.profile.group.is_some() && !state.has_left;
-        if !is_present || state.has_ended || state.liveness.is_some() || state.is_sending_heartbeat || now < state.next_heartbeat {
+        if !is_present
+            || state.has_ended
+            || state.liveness.is_some()
+            || state.is_sending_heartbeat
+            || now < state.next_heartbeat
+        {
             return;
         }
         (state.is_sending_heartbeat, state.next_heartbeat) = (true, now + HEARTBEAT_INTERVAL);
@@ -190,7 +195,7 @@ async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> R
     let route = shared.routes.topic(topic).await?;
     let needs_heartbeat = is_consumer
         || !shared.options.checks_message_type
-        || catalogue::message_types(shared, topic, &route, CACHE_MAX_AGE).await?.contains(&MessageType::Transaction);
+        || metadata::message_types(shared, topic, &route, CACHE_MAX_AGE).await?.contains(&MessageType::Transaction);
     Ok(if needs_heartbeat { route.masters() } else { Vec::new() })
 }
 
@@ -208,7 +213,9 @@ fn heartbeat_data(client: &str, ClientProfile { group, is_lite, topics }: Client
             subscription_data_set: topics,
             ..ConsumerData::default()
         }),
-        None => data.producer_data_set.extend(topics.into_iter().map(|subscription| ProducerData { group_name: subscription.topic })),
+        None => data
+            .producer_data_set
+            .extend(topics.into_iter().map(|subscription| ProducerData { group_name: subscription.topic })),
     }
     data
 }

@@ -9,12 +9,12 @@
 //! Invariants: no call needs a session that was there before it; a session that ends gives back its leases and
 //! closes its links; a consumer keeps its leases while any Proxy hears from it.
 
-mod absence;
 mod leases;
 mod links;
-mod outlet;
+mod liveness;
+mod maintenance;
+mod outbox;
 mod relay;
-mod upkeep;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -25,10 +25,10 @@ use hashbrown::HashMap;
 use super::budget::Account;
 use super::receipts::Delivery;
 use super::{Error, locked};
-use outlet::TelemetryOutbox;
+use outbox::TelemetryOutbox;
 
 pub(super) use links::ClientProfile;
-pub(super) use upkeep::{end_session, drop_finished_leases, run_maintenance, renew_before_shutdown};
+pub(super) use maintenance::{drop_finished_leases, end_session, renew_before_shutdown, run_maintenance};
 
 /// The clients by their ids.
 pub(super) struct Sessions {
@@ -56,7 +56,7 @@ struct State {
     /// Its last stream was broken off, and it has not called since.
     has_left: bool,
     /// While it is silent here and still holds messages.
-    liveness: Option<absence::LivenessCheck>,
+    liveness: Option<liveness::LivenessCheck>,
     has_ended: bool,
     outboxes: Vec<Weak<TelemetryOutbox>>,
     pending_requests: Vec<relay::PendingRequest>,

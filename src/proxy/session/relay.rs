@@ -89,15 +89,22 @@ impl TelemetryRelay {
             request::NOTIFY_UNSUBSCRIBE_LITE => {
                 let lite_topic =
                     UnsubscribeLite::decode(&command.ext).map_err(Error::malformed_response)?.lite_topic.to_owned();
-                RelayAction::Notify(Told::NotifyUnsubscribeLiteCommand(api::NotifyUnsubscribeLiteCommand { lite_topic }))
+                RelayAction::Notify(Told::NotifyUnsubscribeLiteCommand(api::NotifyUnsubscribeLiteCommand {
+                    lite_topic,
+                }))
             }
-            request::CONSUME_MESSAGE_DIRECTLY => RelayAction::Query(Told::VerifyMessageCommand(api::VerifyMessageCommand {
-                nonce,
-                message: Some(decode_message(command)?),
-            })),
+            request::CONSUME_MESSAGE_DIRECTLY => {
+                RelayAction::Query(Told::VerifyMessageCommand(api::VerifyMessageCommand {
+                    nonce,
+                    message: Some(decode_message(command)?),
+                }))
+            }
             request::GET_CONSUMER_RUNNING_INFO => {
-                match ConsumerRunningInfoRequest::decode(&command.ext).map_err(Error::malformed_response)?.jstack_enable {
-                    true => RelayAction::Query(Told::PrintThreadStackTraceCommand(api::PrintThreadStackTraceCommand { nonce })),
+                match ConsumerRunningInfoRequest::decode(&command.ext).map_err(Error::malformed_response)?.jstack_enable
+                {
+                    true => RelayAction::Query(Told::PrintThreadStackTraceCommand(api::PrintThreadStackTraceCommand {
+                        nonce,
+                    })),
                     false => RelayAction::Respond(session.running_info(None)),
                 }
             }

@@ -1,8 +1,8 @@
 //! The part of a connection that everybody may hold: its handle, what waits to be written, who waits for an answer.
 //! The requests that this end makes are in `asking`.
 
-mod asking;
-mod backpressure;
+mod calls;
+mod read_permit;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -13,17 +13,17 @@ use std::task::Waker;
 
 use hashbrown::HashMap;
 
+use super::activity::Activity;
+use super::backpressure::{ReadLimits, ReadPermission, ReadThrottle};
 use super::budget::PortBudget;
 use super::outbound::BufferedSocket;
 use super::outgoing::Outgoing;
-use super::pace::{ReadPermission, ReadThrottle, ReadLimits};
-use super::signs::Activity;
 use super::transport::Transport;
 use super::{CallError, CloseReason, Counters};
 use crate::env::mailbox::oneshot;
 use crate::protocol::command::Command;
 
-pub(crate) use backpressure::{OutboundCharge, ReadPermit};
+pub(crate) use read_permit::{OutboundCharge, ReadPermit};
 
 /// Answers for which there is room at once.
 const RESPONSES_RESERVED_MAX: usize = 63;

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::{Frame, LinkError, tcp};
 use crate::env::{ReadHalf, Stream, WriteHalf};
 use crate::protocol::auto_switch::{MasterFrame, SlaveFrame};
-use crate::protocol::ha::{Dialect, Epoch, FrameError, GREETING, TransferHeader, LeaderInfo, Report, Welcome};
+use crate::protocol::ha::{Dialect, Epoch, FrameError, GREETING, LeaderInfo, Report, TransferHeader, Welcome};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::Term;
 use crate::replication::epochs::Epochs;

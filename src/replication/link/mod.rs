@@ -17,7 +17,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::protocol::ha::{FrameError, TransferHeader, Report};
+use crate::protocol::ha::{FrameError, Report, TransferHeader};
 
 /// A part of the log on its way; without bytes a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]

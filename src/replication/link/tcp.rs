@@ -11,7 +11,7 @@ use super::{Frame, LinkError};
 use crate::env::mailbox::Receiver;
 use crate::env::{Acceptor, ConnectionLimit, ReadHalf, Stream, WriteHalf};
 use crate::protocol::ha::{
-    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, TransferHeader, Hello, Report, WELCOME_BYTES,
+    Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Hello, Report, TransferHeader, WELCOME_BYTES,
     WELCOME_TERM_BYTES, Welcome,
 };
 

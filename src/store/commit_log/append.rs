@@ -254,7 +254,9 @@ impl Writer {
         let file_bytes = usize::try_from(self.shared.log.segment_bytes()).unwrap_or(usize::MAX);
         match size {
             0 => Err(AppendError::Empty),
-            _ if size + BLANK_SIZE > file_bytes => Err(AppendError::MessageTooLarge { size, max: file_bytes - BLANK_SIZE }),
+            _ if size + BLANK_SIZE > file_bytes => {
+                Err(AppendError::MessageTooLarge { size, max: file_bytes - BLANK_SIZE })
+            }
             _ => Ok(size),
         }
     }
@@ -330,20 +332,34 @@ impl Writer {
     }
 
     /// Of the record that was encoded last.
-    fn digest_last_record(&self, position: PhysicalOffset, store_time: Millis, digest: DispatchDigest) -> DigestedRecord {
+    fn digest_last_record(
+        &self,
+        position: PhysicalOffset,
+        store_time: Millis,
+        digest: DispatchDigest,
+    ) -> DigestedRecord {
         // A record is at most a commit log file long.
         let size = i32::try_from(self.position() - position).unwrap_or(i32::MAX);
         DigestedRecord { position, size, store_time, digest }
     }
 
     /// Encodes one record behind the others.
-    fn encode_record(&mut self, (record, crc): (&NewRecord<'_>, u32), offset: QueueOffset, now: Millis, pending: &mut PendingWrite) {
+    fn encode_record(
+        &mut self,
+        (record, crc): (&NewRecord<'_>, u32),
+        offset: QueueOffset,
+        now: Millis,
+        pending: &mut PendingWrite,
+    ) {
         let (start, position) = (self.buffer.len(), self.position());
         let encoded = record::encode_with_crc(record, crc, &mut self.buffer);
         assert!(encoded.is_ok(), "the lengths were checked");
         record::patch(&mut self.buffer[start..], offset, position, now);
-        pending.has_zero_sector |=
-            super::record::topic_or_properties_have_zero_sector(self.position(), record.topic.as_bytes(), record.properties);
+        pending.has_zero_sector |= super::record::topic_or_properties_have_zero_sector(
+            self.position(),
+            record.topic.as_bytes(),
+            record.properties,
+        );
     }
 
     /// Writes the draft; with `rolls` the file is full and the log goes on in the next one.

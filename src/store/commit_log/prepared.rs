@@ -42,8 +42,13 @@ impl PreparedMessages {
     #[must_use]
     pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
         let digest = DispatchDigest::new(topic, properties)?;
-        let message = PreparedMessage { flag, body: 0..body.len(), properties: 0..0, crc: record::body_crc(&body), digest };
-        Some(PreparedMessages { bytes: body, properties: Some(SmallVec::from_slice(properties)), messages: smallvec![message] })
+        let message =
+            PreparedMessage { flag, body: 0..body.len(), properties: 0..0, crc: record::body_crc(&body), digest };
+        Some(PreparedMessages {
+            bytes: body,
+            properties: Some(SmallVec::from_slice(properties)),
+            messages: smallvec![message],
+        })
     }
 
     /// The messages of a batch; none if one of them is such, or if it is no batch.
@@ -58,7 +63,13 @@ impl PreparedMessages {
         for message in batch::messages(&bytes) {
             let batch::BatchMessage { flag, body, properties } = message.ok()?;
             let (crc, digest) = (record::body_crc(body), DispatchDigest::new(topic, properties)?);
-            messages.push(PreparedMessage { flag, body: range_of(body), properties: range_of(properties), crc, digest });
+            messages.push(PreparedMessage {
+                flag,
+                body: range_of(body),
+                properties: range_of(properties),
+                crc,
+                digest,
+            });
         }
         Some(PreparedMessages { bytes, properties: None, messages })
     }
@@ -90,7 +101,10 @@ impl PreparedMessages {
     ) -> impl ExactSizeIterator<Item = (NewRecord<'a>, &'a PreparedMessage)> {
         self.messages.iter().map(|message| {
             let properties = self.properties.as_deref().unwrap_or_else(|| &self.bytes[message.properties.clone()]);
-            (NewRecord { flag: message.flag, body: &self.bytes[message.body.clone()], properties, ..*template }, message)
+            (
+                NewRecord { flag: message.flag, body: &self.bytes[message.body.clone()], properties, ..*template },
+                message,
+            )
         })
     }
 }

@@ -44,7 +44,9 @@ pub(crate) enum Invalid {
 /// Looks at the bytes that start at `position`.
 pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> RecordParseResult<'_> {
     match RecordView::parse(bytes, crc) {
-        Ok(record) if record.physical_offset != position => RecordParseResult::Invalid(Invalid::WrongPosition(record.physical_offset)),
+        Ok(record) if record.physical_offset != position => {
+            RecordParseResult::Invalid(Invalid::WrongPosition(record.physical_offset))
+        }
         Ok(record) => RecordParseResult::Record(record),
         Err(RecordError::Blank { .. }) => RecordParseResult::Blank,
         Err(RecordError::NeedMore { needed, .. }) => RecordParseResult::Incomplete { needed },
@@ -137,8 +139,14 @@ mod tests {
     fn a_record_is_valid_only_at_its_own_position() {
         let bytes = sample(b"a\x01b\x02");
         assert!(matches!(parse_at(&bytes, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
-        assert_eq!(parse_at(&bytes, POSITION + 1, BodyCrc::Trust), RecordParseResult::Invalid(Invalid::WrongPosition(POSITION)));
-        assert_eq!(parse_at(&bytes[..50], POSITION, BodyCrc::Check), RecordParseResult::Incomplete { needed: bytes.len() });
+        assert_eq!(
+            parse_at(&bytes, POSITION + 1, BodyCrc::Trust),
+            RecordParseResult::Invalid(Invalid::WrongPosition(POSITION))
+        );
+        assert_eq!(
+            parse_at(&bytes[..50], POSITION, BodyCrc::Check),
+            RecordParseResult::Incomplete { needed: bytes.len() }
+        );
         assert_eq!(parse_at(&blank(100), POSITION, BodyCrc::Check), RecordParseResult::Blank);
     }
 
@@ -172,7 +180,8 @@ mod tests {
             bytes[at..at + 10].copy_from_slice(&reversed);
             bytes
         };
-        for (properties, is_valid) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)] {
+        for (properties, is_valid) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)]
+        {
             assert!(matches!(parse_at(&properties, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
             assert_eq!(has_property_crc(&properties), is_valid);
         }

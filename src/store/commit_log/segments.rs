@@ -56,7 +56,8 @@ pub(crate) struct CommitLog {
 impl CommitLog {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, segment_bytes: i64, start: i64, written: i64) -> CommitLog {
         assert!(start <= written, "the log begins before it ends");
-        let (start, written, last_reported_corrupt) = (AtomicI64::new(start), AtomicI64::new(written), AtomicI64::new(-1));
+        let (start, written, last_reported_corrupt) =
+            (AtomicI64::new(start), AtomicI64::new(written), AtomicI64::new(-1));
         let tail_cache = TailCache::default();
         CommitLog {
             files,
@@ -157,7 +158,10 @@ impl CommitLog {
     /// Deletes the file that starts at `base`, durably: of several that go, none may be there after a loss of power that has a hole beside it. A
     /// missing one is no error.
     pub(crate) fn remove(&self, base: i64) -> Result<(), Error> {
-        self.newest_created.lock().unwrap_or_else(PoisonError::into_inner).take_if(|newest_created| *newest_created == base);
+        self.newest_created
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|newest_created| *newest_created == base);
         self.files.remove(FileId::Segment(base), &self.path_of(base))?;
         self.files.sync_dir(&self.dir)
     }

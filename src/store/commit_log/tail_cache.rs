@@ -65,7 +65,11 @@ mod tests {
         let check = |position: i64, len: usize, expected: Option<&[u8]>| {
             let mut found = b"-".to_vec();
             let is_cached = cache.copy_to(PhysicalOffset(position), len, &mut found);
-            assert_eq!((is_cached, &found[1..]), (expected.is_some(), expected.unwrap_or_default()), "{position} {len}");
+            assert_eq!(
+                (is_cached, &found[1..]),
+                (expected.is_some(), expected.unwrap_or_default()),
+                "{position} {len}"
+            );
         };
         check(0, 1, None);
         cache.set(PhysicalOffset(100), &Bytes::from_static(b"abcdef"));

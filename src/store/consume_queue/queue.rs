@@ -269,7 +269,13 @@ impl Queue {
     }
 
     /// Adds the unit of message number `offset`.
-    pub(crate) fn push(&self, offset: QueueOffset, unit: Unit, offset_source: OffsetSource, slabs: &Slabs) -> PushResult {
+    pub(crate) fn push(
+        &self,
+        offset: QueueOffset,
+        unit: Unit,
+        offset_source: OffsetSource,
+        slabs: &Slabs,
+    ) -> PushResult {
         let mut state = self.lock();
         let before = state.tail.len();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
@@ -283,7 +289,9 @@ impl Queue {
         state.tail.push(unit, slabs, is_busy);
         match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
-            OffsetSource::Local => assert!(state.next_offset >= state.max(), "numbers are assigned before they are dispatched"),
+            OffsetSource::Local => {
+                assert!(state.next_offset >= state.max(), "numbers are assigned before they are dispatched")
+            }
             // A restart that is not dispatched yet may be what is counted from.
             OffsetSource::Inherited if state.has_counted_offsets => {}
             // Its topic was deleted by one of those records: nothing is assigned before the last of them is here.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::queue::{LoadedQueue, Queue, UNIT_BYTES, Unit};
 use super::table::{QueueTable, TopicQueues, partition_point};
-use crate::env::{Disk, DirEntry, File, OpenMode};
+use crate::env::{DirEntry, Disk, File, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};

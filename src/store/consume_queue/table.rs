@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use hashbrown::HashMap;
 
 use super::end_offsets::QueueEndsFile;
-use super::queue::{WriteLists, OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, Unit};
+use super::queue::{OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, Unit, WriteLists};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -40,8 +40,10 @@ pub(crate) struct TopicQueues(Vec<(QueueId, Arc<Queue>)>);
 
 impl TopicQueues {
     fn get(&self, id: QueueId) -> Option<&Arc<Queue>> {
-        let direct_hit = usize::try_from(id.0).ok().and_then(|index| self.0.get(index)).filter(|(found, _)| *found == id);
-        let found = direct_hit.or_else(|| self.0.binary_search_by_key(&id, |(id, _)| *id).ok().map(|index| &self.0[index]));
+        let direct_hit =
+            usize::try_from(id.0).ok().and_then(|index| self.0.get(index)).filter(|(found, _)| *found == id);
+        let found =
+            direct_hit.or_else(|| self.0.binary_search_by_key(&id, |(id, _)| *id).ok().map(|index| &self.0[index]));
         found.map(|(_, queue)| queue)
     }
 
@@ -89,7 +91,8 @@ impl QueueTable {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
         let file_units = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let serial = AtomicU64::new(0);
-        let (table, dirty, long, pending_deletion) = (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
+        let (table, dirty, long, pending_deletion) =
+            (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
         QueueTable {
             files,
             dir,
@@ -194,8 +197,9 @@ impl QueueTable {
 
     /// Names of the queues of the lite topics of one topic or of all, sorted. They go with their topic.
     pub(crate) fn lite_queue_names(&self, parent: Option<&str>) -> Vec<Arc<str>> {
-        let matches_parent =
-            |name: &&Arc<str>| lite::split(name).is_some_and(|(owner_topic, _)| parent.is_none_or(|parent| parent == owner_topic));
+        let matches_parent = |name: &&Arc<str>| {
+            lite::split(name).is_some_and(|(owner_topic, _)| parent.is_none_or(|parent| parent == owner_topic))
+        };
         let mut names: Vec<_> =
             self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(matches_parent).cloned().collect();
         names.sort();

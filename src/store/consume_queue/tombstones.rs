@@ -39,7 +39,8 @@ pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
 /// for it; the caller has their files deleted.
 pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: OffsetSource) -> Option<(String, usize)> {
     // The leader that wrote the tombstone deleted the queues then. Those that it has now belong to a new topic.
-    let topic = deleted_topic(tombstone).filter(|topic| numbering != OffsetSource::Local && shared.queues.has(topic))?;
+    let topic =
+        deleted_topic(tombstone).filter(|topic| numbering != OffsetSource::Local && shared.queues.has(topic))?;
     Some((topic.to_owned(), shared.queues.remove_at_record(topic, numbering)))
 }
 

@@ -94,7 +94,11 @@ pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bo
 /// Forgets the queues that a record deletes, those of a topic or of lite topics: their older messages
 /// are dispatched, and what follows them counts from 0 again. Returns each topic with the number of units that memory
 /// held of it; their files are still to be deleted.
-pub(crate) fn remove_deleted_queues(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
+pub(crate) fn remove_deleted_queues(
+    shared: &Shared,
+    record: &RecordView<'_>,
+    offset_source: OffsetSource,
+) -> Vec<(String, usize)> {
     if record.topic == topic_name::TOPIC_TOMBSTONES {
         return tombstones::apply(shared, record, offset_source).into_iter().collect();
     }
@@ -102,7 +106,8 @@ pub(crate) fn remove_deleted_queues(shared: &Shared, record: &RecordView<'_>, of
         return lite_deletions::apply(shared, record, offset_source);
     }
     let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
-    let remove_queues = |topic: &str| (topic.to_owned(), shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum());
+    let remove_queues =
+        |topic: &str| (topic.to_owned(), shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum());
     topic.map(remove_queues).into_iter().collect()
 }
 
@@ -188,7 +193,9 @@ fn enqueue_lite(
 ) -> Option<Box<Enqueued>> {
     let (name, offset) = props.lite_offset.and_then(|_| lite::record_queue_and_offset(record))?;
     let offset_source = match offset_source {
-        OffsetSource::Recovered if shared.deleted_topics.covers(name, record.physical_offset, record.store_timestamp) => {
+        OffsetSource::Recovered
+            if shared.deleted_topics.covers(name, record.physical_offset, record.store_timestamp) =>
+        {
             return None;
         }
         // Java may have let the queue expire: what the log says counts.

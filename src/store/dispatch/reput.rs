@@ -103,7 +103,13 @@ impl ReputOutput<'_> {
     }
 
     /// A record was dispatched that may change the tables or delete queues.
-    fn collect_metadata_changes(&mut self, shared: &Shared, record: &RecordView<'_>, bytes: &Bytes, offset_source: OffsetSource) {
+    fn collect_metadata_changes(
+        &mut self,
+        shared: &Shared,
+        record: &RecordView<'_>,
+        bytes: &Bytes,
+        offset_source: OffsetSource,
+    ) {
         // What is left of a damaged one may read as another change.
         if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
@@ -190,7 +196,8 @@ impl Reput {
         }
         while self.dispatched < confirmed && records_left > 0 && shared.index.has_capacity() {
             if let Some((assignment, record)) = self.take_digested(confirmed) {
-                let dispatched = dispatcher::dispatch_digested(shared, &assignment, &record, origin.source_at(assignment.position));
+                let dispatched =
+                    dispatcher::dispatch_digested(shared, &assignment, &record, origin.source_at(assignment.position));
                 output.add(dispatched.map_err(ReputError::Gap)?);
                 self.advance_past_record(record.size.into(), record.store_time);
                 records_left -= 1;
@@ -230,7 +237,9 @@ impl Reput {
                     let reason = "the record goes beyond the end of the log".to_owned();
                     return Err(ReputError::Corrupt { position, reason });
                 }
-                RecordParseResult::Invalid(reason) => return Err(ReputError::Corrupt { position, reason: reason.to_string() }),
+                RecordParseResult::Invalid(reason) => {
+                    return Err(ReputError::Corrupt { position, reason: reason.to_string() });
+                }
             }
         }
         if self.dispatched >= confirmed && self.chunks.is_empty() {
@@ -260,12 +269,15 @@ impl Reput {
         let record =
             digested.pop_front_if(|record| record.position == at && at + i64::from(record.size) <= confirmed)?;
         while assignments.pop_front_if(|assignment| assignment.position < at).is_some() {}
-        let is_usable = |assignment: &mut QueueAssignment| assignment.position == at && self.deleted_topics.is_empty() && !assignment.queue.is_deleted();
+        let is_usable = |assignment: &mut QueueAssignment| {
+            assignment.position == at && self.deleted_topics.is_empty() && !assignment.queue.is_deleted()
+        };
         Some((assignments.pop_front_if(is_usable)?, record))
     }
 
     fn is_deleted(&self, topic: &str) -> bool {
-        !self.deleted_topics.is_empty() && self.deleted_topics.get(topic).is_some_and(|written| self.dispatched < *written)
+        !self.deleted_topics.is_empty()
+            && self.deleted_topics.get(topic).is_some_and(|written| self.dispatched < *written)
     }
 
     /// The bytes from `dispatched` on that are in memory.

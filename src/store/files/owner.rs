@@ -97,14 +97,19 @@ pub struct ForeignStore {
 impl fmt::Display for ForeignStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ForeignStore { dir, key, marker, opener, marker_paths } = self;
-        let found = StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
+        let found =
+            StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
         let dir = dir.display();
         write!(f, "{dir} is the store of {found}, and {opener} was to open it: correct {key}")?;
         if (&found.cluster, &found.broker) == (&opener.cluster, &opener.broker) {
             return write!(f, "; a member with the promises of another could vote twice");
         }
         let marker_paths: Vec<String> = marker_paths.iter().map(|marker| marker.display().to_string()).collect();
-        write!(f, ", or, if the broker has been given a new name, delete {} and start again", marker_paths.join(" and "))
+        write!(
+            f,
+            ", or, if the broker has been given a new name, delete {} and start again",
+            marker_paths.join(" and ")
+        )
     }
 }
 
@@ -132,7 +137,12 @@ struct StoreDir {
 /// store, whose mark is then the one above them.
 fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     const ROOT: &str = "storePathRootDir";
-    let store_dir = |key, dir: &Path, marker_root: PathBuf, has_own_marker| StoreDir { key, dir: dir.to_owned(), marker_root, has_own_marker };
+    let store_dir = |key, dir: &Path, marker_root: PathBuf, has_own_marker| StoreDir {
+        key,
+        dir: dir.to_owned(),
+        marker_root,
+        has_own_marker,
+    };
     let file_id = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
     let root = &store.root;
     let mut store_dirs = vec![store_dir(ROOT, root, root.clone(), true)];
@@ -193,7 +203,8 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, 
     check(disk, store, opener)?;
     let path = store.lock();
     let lock = disk.inode(&path).map_err(Error::io("look at", &path))?;
-    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker) {
+    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker)
+    {
         let found = read_marker(disk, &marker_root);
         let marker = new_marker(found.as_ref(), opener, lock, new_copy_id);
         if found.as_ref() == Some(&marker) {

@@ -228,7 +228,14 @@ impl Index {
             if file.header.overlaps(begin.0, end.0) {
                 let handle = self.open(file.name, false)?;
                 let path = self.path_of(file.name);
-                let walk = self.search_slot_chain(handle.as_ref(), &file.header, hash, (begin.0, end.0), max, &mut lookup.positions);
+                let walk = self.search_slot_chain(
+                    handle.as_ref(),
+                    &file.header,
+                    hash,
+                    (begin.0, end.0),
+                    max,
+                    &mut lookup.positions,
+                );
                 walk.map_err(Error::io("read", &path))?;
             }
             if file.header.begin_time < begin.0 {

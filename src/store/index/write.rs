@@ -103,7 +103,8 @@ impl Index {
         let mut previous = previous.iter();
         for keys in self.pending_chunks(keys) {
             let at = self.item_offset(header.count);
-            let items: Vec<u8> = zip(&keys, &mut previous).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
+            let items: Vec<u8> =
+                zip(&keys, &mut previous).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
             file.write_all_at(at, &items)?;
         }
         batch.write_slots()?;
@@ -159,7 +160,9 @@ impl<'f> Batch<'f> {
         let mut previous = vec![0; self.slotted.len()];
         self.for_each_slot_block(false, |slotted, slots| {
             for same_slot in slotted.chunk_by(|a, b| a.slot == b.slot) {
-                let mut newest = self.newest_item_before_batch(i32::from_be_bytes(slots[(same_slot[0].slot % self.block_slots) as usize]))?;
+                let mut newest = self.newest_item_before_batch(i32::from_be_bytes(
+                    slots[(same_slot[0].slot % self.block_slots) as usize],
+                ))?;
                 for slotted in same_slot {
                     previous[slotted.key as usize] = newest;
                     newest = self.item_of(slotted);

@@ -25,8 +25,20 @@ pub(crate) struct RecordGatherer<'a> {
 
 impl<'a> RecordGatherer<'a> {
     /// For `len` bytes in all.
-    pub(crate) fn new(log: &'a CommitLog, blocks: &'a BlockCache, read_mode: ReadMode, len: usize) -> RecordGatherer<'a> {
-        RecordGatherer { log, blocks, read_mode, truncations: log.truncations(), block: None, bytes: Vec::with_capacity(len) }
+    pub(crate) fn new(
+        log: &'a CommitLog,
+        blocks: &'a BlockCache,
+        read_mode: ReadMode,
+        len: usize,
+    ) -> RecordGatherer<'a> {
+        RecordGatherer {
+            log,
+            blocks,
+            read_mode,
+            truncations: log.truncations(),
+            block: None,
+            bytes: Vec::with_capacity(len),
+        }
     }
 
     /// Adds `len` bytes of one file, where the first of `units` starts; the others may be wanted next. `false`, and nothing added, when they are
@@ -157,7 +169,10 @@ mod tests {
             assert_eq!(gather(&log, &blocks, &scattered), expected);
         }
         assert!(matches!(blocks.lookup(PhysicalOffset(0), 0, 0), BlockLookup::Hit(_)));
-        assert!(matches!(blocks.lookup(PhysicalOffset(3 * BLOCK_BYTES), 0, 0), BlockLookup::Bypass), "the log ends in it");
+        assert!(
+            matches!(blocks.lookup(PhysicalOffset(3 * BLOCK_BYTES), 0, 0), BlockLookup::Bypass),
+            "the log ends in it"
+        );
         assert_eq!(
             gather(&log, &blocks, &[(10, 60_000), (LOG_END - 5, 5), (LOG_END - 5, 6), (100, 0)]),
             [true, true, false, true]

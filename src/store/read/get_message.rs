@@ -211,12 +211,20 @@ impl View {
 impl View {
     /// Leaves out what is no message any more: clients stop at it and drop what comes behind it. Bodies are compared with their CRC only where they
     /// come from the disk.
-    fn retain_valid_records(&self, bytes: &mut Vec<u8>, start: usize, run: &[Unit], is_cold: bool, lengths: &mut Vec<usize>) {
+    fn retain_valid_records(
+        &self,
+        bytes: &mut Vec<u8>,
+        start: usize,
+        run: &[Unit],
+        is_cold: bool,
+        lengths: &mut Vec<usize>,
+    ) {
         let (mut from, mut to) = (start, start);
         for unit in run {
             let end = from + usize::try_from(unit.size).unwrap_or(0);
             let found = bytes.get(from..end).unwrap_or_default();
-            if corruption::is_readable(found, unit.physical, is_cold || self.shared.is_from_previous_run(unit.physical)) {
+            if corruption::is_readable(found, unit.physical, is_cold || self.shared.is_from_previous_run(unit.physical))
+            {
                 lengths.push(end - from);
                 if from != to {
                     bytes.copy_within(from..end, to);

@@ -73,14 +73,24 @@ impl View {
         for (unit, len) in units.iter().zip(lengths) {
             let record =
                 Some(records.split_to(len)).filter(|record| corruption::is_readable(record, unit.physical, true));
-            scan.entries.push(ScanEntry { offset: scan.next, physical: unit.physical, tags_code: unit.tags_code, record });
+            scan.entries.push(ScanEntry {
+                offset: scan.next,
+                physical: unit.physical,
+                tags_code: unit.tags_code,
+                record,
+            });
             scan.next = scan.next + 1;
         }
         Ok(scan)
     }
 
     /// The records of the first units, and the length of each: 0 where the log has none.
-    fn gather_records(&self, units: &[Unit], max_bytes: usize, read_mode: ReadMode) -> Result<(Bytes, Vec<usize>), ReadError> {
+    fn gather_records(
+        &self,
+        units: &[Unit],
+        max_bytes: usize,
+        read_mode: ReadMode,
+    ) -> Result<(Bytes, Vec<usize>), ReadError> {
         let mut gatherer = RecordGatherer::new(&self.shared.log, &self.shared.block_cache, read_mode, 0);
         let mut lengths = Vec::with_capacity(units.len());
         for (index, unit) in units.iter().enumerate() {

@@ -34,9 +34,13 @@ impl View {
         };
         let (min, max) = (range.min.0, range.max.0);
         let found = match boundary {
-            Boundary::Lower => partition_point(min, max, |at| store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time < time)))?,
+            Boundary::Lower => partition_point(min, max, |at| {
+                store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time < time))
+            })?,
             Boundary::Upper => {
-                let after = partition_point(min, max, |at| store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time <= time)))?;
+                let after = partition_point(min, max, |at| {
+                    store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time <= time))
+                })?;
                 (after - 1).max(min)
             }
         };

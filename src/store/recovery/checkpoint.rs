@@ -83,7 +83,9 @@ impl Checkpoint {
             master_flushed: read_i64(24),
             confirmed: read_i64(32),
             queues_position: PhysicalOffset(position),
-            extension: has_extension.then(|| CheckpointExtension { message_count: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|messages| *messages >= 0) }),
+            extension: has_extension.then(|| CheckpointExtension {
+                message_count: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|messages| *messages >= 0),
+            }),
         }
     }
 
@@ -152,7 +154,11 @@ mod tests {
     #[test]
     fn round_trips() {
         assert_eq!(Checkpoint::from_bytes(&sample().to_bytes()), sample());
-        for extension in [None, Some(CheckpointExtension { message_count: None }), Some(CheckpointExtension { message_count: Some(0) })] {
+        for extension in [
+            None,
+            Some(CheckpointExtension { message_count: None }),
+            Some(CheckpointExtension { message_count: Some(0) }),
+        ] {
             let other = Checkpoint { extension, ..sample() };
             assert_eq!(Checkpoint::from_bytes(&other.to_bytes()), other);
         }

@@ -63,14 +63,25 @@ pub(crate) struct CorruptRegion {
 
 impl CorruptRegion {
     /// What to write in place of the bytes that have come from `position` on, or of the first of them; none as long as nobody knows.
-    pub(crate) fn repair(&mut self, bytes: &[u8], position: PhysicalOffset, file_end: PhysicalOffset) -> Option<Repaired> {
+    pub(crate) fn repair(
+        &mut self,
+        bytes: &[u8],
+        position: PhysicalOffset,
+        file_end: PhysicalOffset,
+    ) -> Option<Repaired> {
         if let Some(len) = framed_len(bytes, position) {
             return Some(repair(&bytes[..len], position));
         }
         self.searched_bytes = self.searched_bytes.max(RECORD_SIZE_MIN);
         while let Some(candidate) = next_candidate(bytes, position, self.searched_bytes, file_end) {
-            match record::parse_at(&bytes[candidate..], position + i64::try_from(candidate).unwrap_or(0), BodyCrc::Check) {
-                RecordParseResult::Record(_) | RecordParseResult::Blank => return Some(repair(&bytes[..repair_len(candidate)], position)),
+            match record::parse_at(
+                &bytes[candidate..],
+                position + i64::try_from(candidate).unwrap_or(0),
+                BodyCrc::Check,
+            ) {
+                RecordParseResult::Record(_) | RecordParseResult::Blank => {
+                    return Some(repair(&bytes[..repair_len(candidate)], position));
+                }
                 RecordParseResult::Incomplete { .. } => break,
                 RecordParseResult::Invalid(_) => self.searched_bytes = candidate + 1,
             }
@@ -149,7 +160,9 @@ fn is_body_valid(bytes: &[u8], position: PhysicalOffset) -> bool {
 
 /// The parts of a record add up: what of its body?
 fn verify_body(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
-    let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else { return Repaired::default() };
+    let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else {
+        return Repaired::default();
+    };
     let (crc, flags) = (body_crc(record.body), record.sys_flag);
     let is_lossless = if record.body.is_empty() { true } else { (crc ^ record.body_crc).count_ones() <= 1 };
     if is_lossless {
@@ -204,7 +217,12 @@ fn write_field(record: &mut [u8], at: usize, value: &[u8]) {
 
 /// The first place from `from` on where something says that it belongs there: a record, or a blank that reaches to the end of the file.
 /// `bytes` begin at `start`.
-pub(super) fn next_candidate(bytes: &[u8], start: PhysicalOffset, from: usize, file_end: PhysicalOffset) -> Option<usize> {
+pub(super) fn next_candidate(
+    bytes: &[u8],
+    start: PhysicalOffset,
+    from: usize,
+    file_end: PhysicalOffset,
+) -> Option<usize> {
     let magic_first_bytes = [MAGIC_V1.to_be_bytes()[0], BLANK_MAGIC.to_be_bytes()[0]];
     let mut at = from + 4;
     while let Some(rest) = bytes.get(at..) {
@@ -241,7 +259,8 @@ pub(crate) fn find_next_valid(
     let header = read(log, position, end, BLANK_SIZE)?;
     let size = header.get(..4).and_then(|size| size.try_into().ok()).map_or(0, i32::from_be_bytes);
     let stated = position + i64::from(size);
-    if stated - position >= RECORD_SIZE_MIN as i64 && stated < log.file_end(position) && is_valid_at(log, stated, end)? {
+    if stated - position >= RECORD_SIZE_MIN as i64 && stated < log.file_end(position) && is_valid_at(log, stated, end)?
+    {
         return Ok(Some(stated));
     }
     let (mut from, mut file_end) = (position + RECORD_SIZE_MIN as i64, log.file_end(position));
@@ -260,7 +279,11 @@ pub(crate) fn find_next_valid(
 }
 
 /// The first whole record from a position on in its file.
-fn find_in_file(log: &CommitLog, from: PhysicalOffset, file_end: PhysicalOffset) -> Result<Option<PhysicalOffset>, Error> {
+fn find_in_file(
+    log: &CommitLog,
+    from: PhysicalOffset,
+    file_end: PhysicalOffset,
+) -> Result<Option<PhysicalOffset>, Error> {
     let (mut start, mut zeros) = (from, 0);
     while start < file_end && zeros < ZEROS_MAX {
         let bytes = read(log, start, file_end, WINDOW_BYTES)?;

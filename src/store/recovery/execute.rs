@@ -233,9 +233,12 @@ impl Recovery<'_> {
                     tracing::debug!(%position, "end of the log: a sector was never written");
                     break;
                 }
-                RecordParseResult::Record(record) if self.repair_invalid_topic(&record)? => window = bytes::Bytes::new(),
+                RecordParseResult::Record(record) if self.repair_invalid_topic(&record)? => {
+                    window = bytes::Bytes::new()
+                }
                 RecordParseResult::Record(record)
-                    if position >= dispatch_until && self.check_uncommitted_offset(&record, &mut next_offsets)? == OffsetCheck::Repaired =>
+                    if position >= dispatch_until
+                        && self.check_uncommitted_offset(&record, &mut next_offsets)? == OffsetCheck::Repaired =>
                 {
                     window = bytes::Bytes::new();
                 }
@@ -369,7 +372,8 @@ impl Recovery<'_> {
         if self.disk_state.crashed {
             // A process crash leaves bytes in the page cache that nobody has synced. Not those that our own checkpoint vouches for: their
             // files keep their dates, by which retention goes.
-            let synced = self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
+            let synced =
+                self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
             let unsynced_from = synced.map_or(start, |synced| synced.max(start));
             match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
@@ -428,7 +432,8 @@ impl Recovery<'_> {
         let base = log.base_of(end);
         let file_end = base + log.segment_bytes();
         let has_later_files = file_end < self.disk_state.files_end;
-        if end.0 < self.disk_state.files_end && (self.disk_state.crashed || has_later_files || self.has_data_after(end)) {
+        if end.0 < self.disk_state.files_end && (self.disk_state.crashed || has_later_files || self.has_data_after(end))
+        {
             let path = log.path_of(base);
             let file = log.open(base)?;
             let file_offset = (end.0 - base).unsigned_abs();

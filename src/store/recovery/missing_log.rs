@@ -8,7 +8,7 @@ use std::path::Path;
 use super::super::error::Error;
 use super::checkpoint::Checkpoint;
 use crate::config::StoreOptions;
-use crate::env::{Disk, DirEntry};
+use crate::env::{DirEntry, Disk};
 use crate::store::files::layout;
 
 /// Whether a store has the log that its queues and its checkpoint were made of; one that never had any has it. Changes nothing.

@@ -30,7 +30,7 @@ use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::owner::claim;
 use super::options::Options;
-use super::replica::quarantine::{remove_unfinished, quarantine_and_resync};
+use super::replica::quarantine::{quarantine_and_resync, remove_unfinished};
 use super::retention::disk_limits::PendingWork;
 use super::retention::reserve;
 use super::store::Store;
@@ -110,7 +110,9 @@ impl Store {
     /// The directory is locked or another broker's, a file has a wrong length or is missing, or a call of the file system failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         // A start that has failed can always be repeated.
-        reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || Store::try_open(&options, &disk, now, progress))
+        reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
+            Store::try_open(&options, &disk, now, progress)
+        })
     }
 
     fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
@@ -131,7 +133,9 @@ impl Store {
         }
         let device = disk.device(&store.commit_log).map_err(Error::io("look at", &store.commit_log))?;
         let disk_state = scan::scan(options, disk)?;
-        let write_abort = || reserve::retry_with_reserve(disk.as_ref(), &store.reserve(), || write_abort_file(options, disk.as_ref()));
+        let write_abort = || {
+            reserve::retry_with_reserve(disk.as_ref(), &store.reserve(), || write_abort_file(options, disk.as_ref()))
+        };
         if !disk_state.crashed {
             write_abort()?;
         }

@@ -113,7 +113,8 @@ mod tests {
     fn disk_state(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
         let queues_position = PhysicalOffset(position);
         let ours = messages.map(|messages| CheckpointExtension { message_count: Some(messages) });
-        let checkpoint = Checkpoint { queues_position, extension: ours, queues_time: Millis(50), ..Checkpoint::default() };
+        let checkpoint =
+            Checkpoint { queues_position, extension: ours, queues_time: Millis(50), ..Checkpoint::default() };
         DiskState {
             crashed: true,
             power_lost: false,
@@ -130,7 +131,11 @@ mod tests {
     }
 
     fn check(disk_state: &DiskState, start: i64, messages: Option<i64>) {
-        assert_eq!(plan(disk_state), Plan { start: PhysicalOffset(start), expected_messages, is_log_empty: false }, "{disk_state:?}");
+        assert_eq!(
+            plan(disk_state),
+            Plan { start: PhysicalOffset(start), expected_messages, is_log_empty: false },
+            "{disk_state:?}"
+        );
     }
 
     #[test]

@@ -67,7 +67,8 @@ impl Recovery<'_> {
             && found.0 != expected
             && (found.0 != 0 || expected.count_ones() == 1 && self.next_queue_offset(record)? == Some(expected + 1));
         if is_suspect
-            && self.check_offset(record, &QueueGap { topic: topic.to_owned(), queue, expected, found })? == OffsetCheck::Repaired
+            && self.check_offset(record, &QueueGap { topic: topic.to_owned(), queue, expected, found })?
+                == OffsetCheck::Repaired
         {
             return Ok(OffsetCheck::Repaired);
         }
@@ -217,7 +218,8 @@ impl Recovery<'_> {
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
         let checkpointed = checkpoint.queues_position;
-        let is_after = checkpointed - position >= RECORD_SIZE_MIN as i64 && checkpointed <= self.shared.log.file_end(position);
+        let is_after =
+            checkpointed - position >= RECORD_SIZE_MIN as i64 && checkpointed <= self.shared.log.file_end(position);
         (checkpoint.extension.is_some() && is_after).then_some(checkpointed)
     }
 

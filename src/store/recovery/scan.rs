@@ -94,7 +94,9 @@ fn at_checkpoint(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -
     Ok(match record::parse_at(&header, position, BodyCrc::Trust) {
         RecordParseResult::Record(_) | RecordParseResult::Blank => AtCheckpoint::Record,
         // The head alone is enough to see that the record knows its place.
-        RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => AtCheckpoint::Record,
+        RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => {
+            AtCheckpoint::Record
+        }
         _ => AtCheckpoint::Unknown,
     })
 }

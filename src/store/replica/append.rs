@@ -62,7 +62,17 @@ impl ReplicaStream {
     pub(crate) fn new(end: PhysicalOffset, segment_bytes: i64, crc: BodyCrc) -> ReplicaStream {
         let partial = BytesMut::new();
         let (last_rejection, gap) = (None, None);
-        ReplicaStream { segment_bytes, crc, end, partial, received: end, in_padding: false, last_rejection, corrupt_region: gap, has_zero_sector: false }
+        ReplicaStream {
+            segment_bytes,
+            crc,
+            end,
+            partial,
+            received: end,
+            in_padding: false,
+            last_rejection,
+            corrupt_region: gap,
+            has_zero_sector: false,
+        }
     }
 
     pub(crate) fn received(&self) -> PhysicalOffset {
@@ -81,7 +91,8 @@ impl ReplicaStream {
             match self.next_complete(bytes) {
                 Err(AppendError::Corrupt { position, reason }) => {
                     let last_rejection = self.last_rejection.replace((position, reason.clone()));
-                    if last_rejection.is_none_or(|(at, previous_reason)| (at, &previous_reason) != (position, &reason)) {
+                    if last_rejection.is_none_or(|(at, previous_reason)| (at, &previous_reason) != (position, &reason))
+                    {
                         return Err(AppendError::Corrupt { position, reason });
                     }
                     self.corrupt_region = Some(CorruptRegion::default());
@@ -184,8 +195,12 @@ impl ReplicaStream {
                     self.has_zero_sector |= record::has_zero_sector(&record);
                 }
                 // Reported when it is the first one: those before it are good.
-                RecordParseResult::Invalid(reason) if complete == 0 => return Err(self.corruption_error(&reason.to_string())),
-                RecordParseResult::Invalid(_) | RecordParseResult::Blank | RecordParseResult::Incomplete { .. } => return Ok(complete),
+                RecordParseResult::Invalid(reason) if complete == 0 => {
+                    return Err(self.corruption_error(&reason.to_string()));
+                }
+                RecordParseResult::Invalid(_) | RecordParseResult::Blank | RecordParseResult::Incomplete { .. } => {
+                    return Ok(complete);
+                }
             }
         }
     }
@@ -267,7 +282,9 @@ impl Store {
 
     fn check_raw_append(&self) -> Option<AppendError> {
         match self.role {
-            Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => Some(AppendError::Busy),
+            Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => {
+                Some(AppendError::Busy)
+            }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
                 // The leader's bytes bring the copies and deliveries that retention waits for.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;

@@ -42,7 +42,12 @@ pub(crate) fn remove_unfinished(disk: &dyn Disk, root: &Path) {
 
 /// Copies the files that hold the log from `from` on, durably. Nobody writes to the log meanwhile. A copy that fails leaves nothing: it is tried again
 /// every second, and the room is needed.
-pub(crate) fn quarantine_tail(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
+pub(crate) fn quarantine_tail(
+    shared: &Shared,
+    disk: &dyn Disk,
+    from: PhysicalOffset,
+    quarantine_dir: &Path,
+) -> Result<(), Error> {
     let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
     let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
@@ -106,7 +111,11 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
 
 /// An operator has said that another copy counts (`give-way`): all that is in the store goes into a folder of its own, and the store begins
 /// empty. Returns the folder. A crash on the way is gone on from at the next start.
-pub(crate) fn quarantine_and_resync(options: &StoreOptions, disk: &dyn Disk, now: Millis) -> Result<Option<PathBuf>, Error> {
+pub(crate) fn quarantine_and_resync(
+    options: &StoreOptions,
+    disk: &dyn Disk,
+    now: Millis,
+) -> Result<Option<PathBuf>, Error> {
     let (root, log, marker, lock) = (&options.root, &options.commit_log, options.resync_marker(), options.lock());
     if !disk.exists(&marker) {
         return Ok(None);

@@ -222,11 +222,17 @@ fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<A
 }
 
 /// All records before the end that the checkpoint vouched for are in the queues still.
-fn lower_checkpoint(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset, checkpoint: Checkpoint) -> Result<Checkpoint, Error> {
+fn lower_checkpoint(
+    shared: &Shared,
+    disk: &dyn Disk,
+    end: PhysicalOffset,
+    checkpoint: Checkpoint,
+) -> Result<Checkpoint, Error> {
     if checkpoint.queues_position <= end {
         return Ok(checkpoint);
     }
-    let lowered = Checkpoint { extension: Some(CheckpointExtension { message_count: None }), ..checkpoint.lowered_to(end) };
+    let lowered =
+        Checkpoint { extension: Some(CheckpointExtension { message_count: None }), ..checkpoint.lowered_to(end) };
     lowered.save(disk, &shared.options.store.checkpoint())?;
     Ok(lowered)
 }

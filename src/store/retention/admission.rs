@@ -78,7 +78,8 @@ fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
     let is_exempt = |topic| topic_name::is_system(topic) || topic_name::is_retry(topic) || topic_name::is_dlq(topic);
     let Some((topic, queue)) = target.filter(|(topic, _)| !is_exempt(topic)) else { return false };
     let is_missing = |topic, queue| shared.queues.get(topic, queue).is_none();
-    is_missing(topic, queue) || lite::queue_name(topic, record.properties).is_some_and(|name| is_missing(name, LITE_QUEUE))
+    is_missing(topic, queue)
+        || lite::queue_name(topic, record.properties).is_some_and(|name| is_missing(name, LITE_QUEUE))
 }
 
 impl Store {

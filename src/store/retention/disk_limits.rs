@@ -89,7 +89,8 @@ pub(crate) struct LogDisk {
 impl LogDisk {
     /// The bytes that stay free for copying pending work forward.
     fn headroom(&self) -> u64 {
-        let leader = (HEADROOM_FILES * self.file_bytes).max(part_above_percent(self.space.total, self.warning_percent) / 2);
+        let leader =
+            (HEADROOM_FILES * self.file_bytes).max(part_above_percent(self.space.total, self.warning_percent) / 2);
         if self.is_leader { leader } else { leader / FOLLOWER_HEADROOM_DIVISOR }
     }
 
@@ -112,14 +113,16 @@ impl LogDisk {
         let pending_until = match pending {
             PendingWork::Waits => PhysicalOffset(0),
             PendingWork::Proceeds => position_leaving_free(self.headroom()),
-            PendingWork::MustProceed => {
-                position_leaving_free(self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100))
-            }
+            PendingWork::MustProceed => position_leaving_free(
+                self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100),
+            ),
         };
         let check_at = after((self.space.total / CHECKS_PER_DISK).max(1));
         ByteLimits {
             // Exactly at the level the disk is not above it yet.
-            sends_until: position_leaving_free(part_above_percent(self.space.total, self.warning_percent).saturating_sub(1)),
+            sends_until: position_leaving_free(
+                part_above_percent(self.space.total, self.warning_percent).saturating_sub(1),
+            ),
             pending_until,
             check_at: if pending_until > self.written { check_at.min(pending_until) } else { check_at },
         }

@@ -58,8 +58,12 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
         disks,
         // Some network file systems always report that no inode is free.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues)),
-        half_message: half_message.and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
-        delayed: delay_levels.iter().filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset)).min(),
+        half_message: half_message
+            .and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
+        delayed: delay_levels
+            .iter()
+            .filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset))
+            .min(),
         input,
     })
 }
@@ -71,7 +75,12 @@ fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
 }
 
 /// A position before which the queue has no message from `offset` on; none if there is no such queue.
-fn oldest_pending_position(shared: &Shared, topic: &str, queue: QueueId, offset: QueueOffset) -> Option<PhysicalOffset> {
+fn oldest_pending_position(
+    shared: &Shared,
+    topic: &str,
+    queue: QueueId,
+    offset: QueueOffset,
+) -> Option<PhysicalOffset> {
     // Taken first: a message that is dispatched during the survey lies behind it.
     let dispatched = shared.dispatched();
     let queue = shared.queues.get(topic, queue)?;

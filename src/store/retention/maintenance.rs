@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 
 use super::admission::{LOG_DISK, usage_limit_reason};
 use super::disk_limits::{LogDisk, PendingWork};
-use super::disk_usage::{Backlog, DiskReport, DiskCheckInput};
-use super::pins::{RetentionPins, DiskPressure};
+use super::disk_usage::{Backlog, DiskCheckInput, DiskReport};
+use super::pins::{DiskPressure, RetentionPins};
 use super::policy;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
 use crate::store::consume_queue::queue::{Queue, TailSelection};
@@ -137,7 +137,10 @@ impl Maintenance {
             pins: RetentionPins::default(),
             pinned_from: None,
             backlog: Backlog::default(),
-            queues_on_disk: shared.queues.created_count().saturating_sub(shared.queues.dirty_upper_bound().unsigned_abs()),
+            queues_on_disk: shared
+                .queues
+                .created_count()
+                .saturating_sub(shared.queues.dirty_upper_bound().unsigned_abs()),
             queues_being_checkpointed: 0,
             has_warned_of_size: false,
             manual_checks_left: 0,
@@ -267,7 +270,8 @@ impl Store {
         if std::mem::take(&mut self.maintenance.is_queue_cleanup_requested) {
             return Some(Work::CleanQueues { log_start });
         }
-        let with_checkpoint = self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() >= target.position);
+        let with_checkpoint =
+            self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() >= target.position);
         if with_checkpoint || self.is_tail_write_due(now.steady) {
             self.maintenance.last_tail_write = now.steady;
             return Some(Work::WriteTails(self.plan_tail_write(now, with_checkpoint)));
@@ -293,13 +297,15 @@ impl Store {
     fn is_checkpoint_due(&self, now: Moment) -> bool {
         let uncheckpointed = self.reput.dispatched() - self.maintenance.checkpoint.queues_position;
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
-        let due = self.exceeds_checkpoint_bytes(uncheckpointed) || has_elapsed(now, self.maintenance.last_checkpoint, interval);
+        let due = self.exceeds_checkpoint_bytes(uncheckpointed)
+            || has_elapsed(now, self.maintenance.last_checkpoint, interval);
         self.maintenance.is_checkpoint_requested || uncheckpointed > 0 && due
     }
 
     fn exceeds_checkpoint_bytes(&self, uncheckpointed: i64) -> bool {
         let by_queues = || self.shared.queues.dirty_upper_bound().saturating_mul(CHECKPOINT_BYTES_PER_QUEUE);
-        uncheckpointed >= CHECKPOINT_BYTES_MAX || uncheckpointed >= CHECKPOINT_BYTES_MIN && uncheckpointed >= by_queues()
+        uncheckpointed >= CHECKPOINT_BYTES_MAX
+            || uncheckpointed >= CHECKPOINT_BYTES_MIN && uncheckpointed >= by_queues()
     }
 
     /// The log must be durable as far as it is dispatched now before the checkpoint may say so. What is dispatched while that
@@ -318,7 +324,8 @@ impl Store {
         if self.maintenance.running {
             return None;
         }
-        let tails = self.shared.queues.has_long_tails().then(|| self.maintenance.last_tail_write.plus(TAIL_INTERVAL_MILLIS));
+        let tails =
+            self.shared.queues.has_long_tails().then(|| self.maintenance.last_tail_write.plus(TAIL_INTERVAL_MILLIS));
         let keys = self.shared.index.pending_count() > 0;
         let index = keys.then(|| self.maintenance.last_index_write.plus(INDEX_INTERVAL_MILLIS));
         let uncheckpointed = self.reput.dispatched() > self.maintenance.checkpoint.queues_position;
@@ -362,8 +369,10 @@ impl Store {
         // With ASYNC_FLUSH messages are dispatched before they are durable, so a busy store knows its sum only for where it had planned to settle.
         // Without a sum recovery would not notice a queue whose files are gone. All these positions are starts of records.
         let flushed = self.flush.flushed();
-        let is_valid = |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removals();
-        let totals = if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
+        let is_valid =
+            |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removals();
+        let totals =
+            if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
         // Of a log that was a group's and is none's now the old word stays: it has not lost what it had then.
         let confirmed = match self.shared.options.commits {
@@ -388,7 +397,8 @@ impl Store {
             return Some(Moment(0));
         }
         let interval = millis(self.shared.settings().retention.clean_interval);
-        let is_urgent = self.shared.expiring_before().is_some() || self.written() >= self.admission.byte_limits.sends_until;
+        let is_urgent =
+            self.shared.expiring_before().is_some() || self.written() >= self.admission.byte_limits.sends_until;
         let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.maintenance.last_disk_check.map_or(Moment(0), |last| last.plus(interval)))
     }
@@ -453,7 +463,8 @@ impl Store {
         }));
         self.update_queue_limits(report.inodes, report.input.queues_on_disk);
         // The log may have grown during the survey.
-        let full = decision.full_disk.or((self.written() >= self.admission.byte_limits.sends_until).then_some(LOG_DISK));
+        let full =
+            decision.full_disk.or((self.written() >= self.admission.byte_limits.sends_until).then_some(LOG_DISK));
         self.maintenance.is_out_of_space &= full.is_some();
         self.set_disk_full(full.map(|disk| usage_limit_reason(&self.shared, disk)), events);
         if !is_copying {
@@ -483,19 +494,27 @@ impl Store {
         let is_low_on_space = decision.full_disk.is_some() || decision.is_forced;
         let pressure = match disk.is_leader {
             true if decision.full_disk.is_some() => DiskPressure::Full,
-            false if is_low_on_space && (disk.is_exhausted() || decision.are_queues_full()) => DiskPressure::FollowerExhausted,
+            false if is_low_on_space && (disk.is_exhausted() || decision.are_queues_full()) => {
+                DiskPressure::FollowerExhausted
+            }
             false if is_low_on_space => DiskPressure::FollowerLow,
             _ => DiskPressure::None,
         };
         self.maintenance.pins.set_oldest_pinned(from);
-        self.maintenance.pins.exclude_pinned(&mut decision.delete, self.shared.log.segment_bytes(), pressure, report.input.at)
+        self.maintenance.pins.exclude_pinned(
+            &mut decision.delete,
+            self.shared.log.segment_bytes(),
+            pressure,
+            report.input.at,
+        )
     }
 
     /// Whether a leader's owner is to copy the pending work below `blocked_until` forward.
     fn is_worth_copying(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
         let interval = millis(self.shared.settings().retention.clean_interval);
         // Without room for deliveries, only the next lap can free what the last ones have left behind.
-        let pause_millis = COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
+        let pause_millis =
+            COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         let expiring = blocked_until.filter(|_| disk.is_leader);
         let (end, file_bytes) = (self.written(), self.shared.log.segment_bytes());
         self.maintenance.pins.is_worth_copying(expiring, end, file_bytes, (now, pause_millis))
@@ -529,7 +548,9 @@ impl Store {
 
     /// Files that are gone need no sync.
     pub(crate) fn forget_deleted_files(&mut self) {
-        self.maintenance.unsynced_files.retain(|(_, unit), file| file.queue.first_file().is_none_or(|first| first <= *unit));
+        self.maintenance
+            .unsynced_files
+            .retain(|(_, unit), file| file.queue.first_file().is_none_or(|first| first <= *unit));
     }
 }
 

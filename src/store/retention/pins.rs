@@ -70,7 +70,11 @@ impl RetentionPins {
         self.copy_pass = expiring.map(|expiring| match self.copy_pass {
             Some(CopyPass::Running { until }) if expiring <= until => CopyPass::Running { until },
             Some(CopyPass::Running { .. }) => CopyPass::Finished { at: end, since: now },
-            Some(finished @ CopyPass::Finished { at, since }) if now.since(since) <= pause_millis && end - at < file_bytes => finished,
+            Some(finished @ CopyPass::Finished { at, since })
+                if now.since(since) <= pause_millis && end - at < file_bytes =>
+            {
+                finished
+            }
             _ => CopyPass::Running { until: end },
         });
         if !matches!(self.copy_pass, Some(CopyPass::Running { .. })) {
@@ -91,7 +95,9 @@ impl RetentionPins {
         let from = self.oldest_pinned?;
         let unpinned_count = to_delete.iter().position(|base| from.0 < base + file_bytes)?;
         // A follower that has lost the record anyway gains nothing by filling its disk again.
-        if pressure == DiskPressure::FollowerExhausted || pressure == DiskPressure::FollowerLow && from < self.abandoned_until {
+        if pressure == DiskPressure::FollowerExhausted
+            || pressure == DiskPressure::FollowerLow && from < self.abandoned_until
+        {
             tracing::error!(%from, "short of disk space: this replica deletes pending messages that its leader has not copied forward; give it a disk as large as the leader's");
             self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
@@ -147,7 +153,11 @@ mod tests {
         let pins = &mut RetentionPins::default();
         assert_eq!(check_disk(pins, 1, DiskPressure::Full, 0), (0, Some(100)));
         assert_eq!(check_disk(pins, 1, DiskPressure::Full, STALL_MILLIS_MAX - 1), (0, Some(100)));
-        assert_eq!(check_disk(pins, 2, DiskPressure::Full, STALL_MILLIS_MAX), (0, Some(100)), "progress resets the time");
+        assert_eq!(
+            check_disk(pins, 2, DiskPressure::Full, STALL_MILLIS_MAX),
+            (0, Some(100)),
+            "progress resets the time"
+        );
         assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX), (1, None));
         assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX + 1), (0, Some(100)));
     }

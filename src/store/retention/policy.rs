@@ -4,7 +4,7 @@ use chrono::{Local, TimeZone, Timelike};
 
 use super::admission::LOG_DISK;
 use crate::config::Retention;
-use crate::env::{DiskSpace, DirEntry};
+use crate::env::{DirEntry, DiskSpace};
 use crate::protocol::ids::{Millis, Now, millis};
 use crate::store::files::layout;
 
@@ -44,7 +44,9 @@ pub(crate) struct ClockJumps {
 impl ClockJumps {
     /// Looks at the clocks. Steps that all files younger than `reserved` have come after are forgotten.
     pub(crate) fn observe(&mut self, now: Now, reserved_millis: i64) {
-        let expected = self.last_observed.map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
+        let expected = self
+            .last_observed
+            .map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
         self.last_observed = Some(now);
         // A clock that is set back takes back what it went forward.
         let mut back = expected.since(now.wall);
@@ -316,7 +318,9 @@ mod tests {
 
     #[test]
     fn files_are_kept_until_their_queue_entries_are_checkpointed() {
-        let limit_to_checkpointed = |checkpointed_base, is_out_of_space| limit_to_checkpointed(vec![100, 200, 300], checkpointed_base, is_out_of_space);
+        let limit_to_checkpointed = |checkpointed_base, is_out_of_space| {
+            limit_to_checkpointed(vec![100, 200, 300], checkpointed_base, is_out_of_space)
+        };
         assert_eq!(limit_to_checkpointed(400, false), [100, 200, 300]);
         assert_eq!(limit_to_checkpointed(300, false), [100, 200]);
         assert!(limit_to_checkpointed(100, false).is_empty());

@@ -33,7 +33,11 @@ pub(crate) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Re
 }
 
 /// Runs `act`. If the disk is full, deletes the reserve and runs it again.
-pub(crate) fn retry_with_reserve<T>(disk: &dyn Disk, path: &Path, operation: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn retry_with_reserve<T>(
+    disk: &dyn Disk,
+    path: &Path,
+    operation: impl Fn() -> Result<T, Error>,
+) -> Result<T, Error> {
     match operation() {
         Err(error) if error.is_disk_full() && disk.exists(path) => {
             tracing::warn!(%error, "the disk is full, its reserve is used up");

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use bytes::{Buf, BufMut};
 
 use super::delivery_gaps::ProgressExceptions;
-use super::progress::{TimerProgress, Tick};
+use super::progress::{Tick, TimerProgress};
 use super::timer_log;
 use super::unit::{TimerLogOffset, TimerUnit};
 use crate::env::Disk;
@@ -77,7 +77,10 @@ impl ExternalProgress {
         let (java, mut extension) = TimerCheckpoint::decode(body)?;
         let mut external = ExternalProgress { version: Some(java.version), ..ExternalProgress::default() };
         match extension.try_get_i64() {
-            Ok(first) => external.escaped = EscapedProgress { progress: TimerProgress::decode(extension)?, min_offset: QueueOffset(first) },
+            Ok(first) => {
+                external.escaped =
+                    EscapedProgress { progress: TimerProgress::decode(extension)?, min_offset: QueueOffset(first) }
+            }
             Err(_) => (external.progress, external.last_read) = (java_progress(&java), java.last_read),
         }
         Some(external)
@@ -119,7 +122,8 @@ impl TimerCheckpointFile {
         let bytes = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
         Ok(TimerCheckpointFile::decode(&bytes).unwrap_or_else(|| {
             let java = TimerCheckpoint::decode(&bytes).unwrap_or_default().0;
-            TimerCheckpointFile { java, external: java_progress(&java), ..TimerCheckpointFile::default() }.without_log(shared)
+            TimerCheckpointFile { java, external: java_progress(&java), ..TimerCheckpointFile::default() }
+                .without_log(shared)
         }))
     }
 
@@ -161,7 +165,12 @@ impl TimerCheckpointFile {
         self.external.limit(end);
         self.exceptions.escaped.limit(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
-        TimerCheckpointFile { java, external: self.external, exceptions: self.exceptions, ..TimerCheckpointFile::default() }
+        TimerCheckpointFile {
+            java,
+            external: self.external,
+            exceptions: self.exceptions,
+            ..TimerCheckpointFile::default()
+        }
     }
 
     /// The answer to code 60 of a broker whose timer topic begins with `first`. Brokers of ours learn the rest from the log, and only
@@ -180,8 +189,8 @@ impl TimerCheckpointFile {
 pub(in crate::store) fn truncate(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
     // An import brings Java's checkpoint without the timer log, and Java must not believe it then.
-    let is_imported =
-        checkpoint.external != TimerProgress::default() && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
+    let is_imported = checkpoint.external != TimerProgress::default()
+        && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
     if checkpoint.position > end || is_imported { checkpoint.without_log(shared).save(shared, disk) } else { Ok(()) }
 }
 

@@ -35,7 +35,9 @@ impl ProgressExceptions {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let escaped = self.escaped.encode();
-        let times = [&self.not_replicated, &self.left_to_master, &self.rolled].into_iter().flat_map(|slots| [slots.start.0, slots.end.0]);
+        let times = [&self.not_replicated, &self.left_to_master, &self.rolled]
+            .into_iter()
+            .flat_map(|slots| [slots.start.0, slots.end.0]);
         let mut bytes: Vec<u8> =
             times.chain([escaped.len() as i64]).flat_map(i64::to_be_bytes).chain(escaped).collect();
         bytes.put_u32(crc32fast::hash(&bytes));
@@ -50,7 +52,12 @@ impl ProgressExceptions {
         let len = usize::try_from(fields.try_get_i64().ok()?).ok()?;
         let (escaped, mut rest) = fields.split_at_checked(len)?;
         let is_valid = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
-        is_valid.then_some(ProgressExceptions { not_replicated, left_to_master, rolled, escaped: TimerProgress::decode(escaped)? })
+        is_valid.then_some(ProgressExceptions {
+            not_replicated,
+            left_to_master,
+            rolled,
+            escaped: TimerProgress::decode(escaped)?,
+        })
     }
 }
 
@@ -68,7 +75,8 @@ mod tests {
     #[test]
     fn round_trips_and_decodes_zeros_of_an_older_file_as_none() {
         let [not_replicated, left_to_master, rolled] = [1, 3, 5].map(|time| Millis(time)..Millis(time + 1));
-        let mut exceptions = ProgressExceptions { not_replicated, left_to_master, rolled, escaped: TimerProgress::default() };
+        let mut exceptions =
+            ProgressExceptions { not_replicated, left_to_master, rolled, escaped: TimerProgress::default() };
         exceptions.escaped.raise(Tick::ALL, QueueOffset(7));
         assert_eq!(ProgressExceptions::decode(&[exceptions.encode(), vec![0; 100]].concat()), Some(exceptions));
         assert_eq!(ProgressExceptions::decode(&[0; 100]), None);

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::progress::{TimerProgress, Tick};
+use super::progress::{Tick, TimerProgress};
 use super::slots::{self, Slot};
 use super::unit::{TimerLogOffset, TimerUnit};
 use super::wheel::{STEP_UNITS, Wheel};
@@ -145,8 +145,11 @@ impl Wheel {
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(horizon) = self.horizon else { return Ok(None) };
         let appends = delivery == Delivery::Append;
-        let available_bytes =
-            if appends { usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX) } else { usize::MAX };
+        let available_bytes = if appends {
+            usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX)
+        } else {
+            usize::MAX
+        };
         let mut builder = BatchBuilder {
             due: DueBatch {
                 delivery,
@@ -227,8 +230,11 @@ impl Wheel {
             while !builder.is_full()
                 && let Some(unit) = units.pop()
             {
-                let record =
-                    if unit.is_recall && !unit.is_beyond_span { None } else { self.deliverable_record(&unit, builder.due.delivery)? };
+                let record = if unit.is_recall && !unit.is_beyond_span {
+                    None
+                } else {
+                    self.deliverable_record(&unit, builder.due.delivery)?
+                };
                 let record = record.filter(|record| unit.is_beyond_span || !scan.cancels(record));
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
                 below = unit.offset + 1;
@@ -263,7 +269,12 @@ impl Wheel {
     }
 
     /// The timers of a tick from a mark back to the last that is done with, newest first.
-    fn read_chain_segment(&mut self, tick: Tick, bookmark: TimerLogOffset, below: QueueOffset) -> Result<Vec<TimerUnit>, Error> {
+    fn read_chain_segment(
+        &mut self,
+        tick: Tick,
+        bookmark: TimerLogOffset,
+        below: QueueOffset,
+    ) -> Result<Vec<TimerUnit>, Error> {
         let (mut units, mut next) = (Vec::new(), Some(bookmark));
         while let Some(position) = next {
             let unit = self.log.read_backward(position)?;
@@ -285,9 +296,13 @@ impl Wheel {
                 break;
             }
             if !builder.due.progress.covers(unit.tick, unit.offset) {
-                builder.add(self.deliverable_record(&unit, Delivery::Append)?.map(|record| DueTimer { record, should_requeue: true }));
+                builder.add(
+                    self.deliverable_record(&unit, Delivery::Append)?
+                        .map(|record| DueTimer { record, should_requeue: true }),
+                );
             }
-            (position, below, builder.units_left) = (self.log.next_position(position), unit.offset + 1, builder.units_left - 1);
+            (position, below, builder.units_left) =
+                (self.log.next_position(position), unit.offset + 1, builder.units_left - 1);
         }
         builder.due.progress.raise(Tick::ALL, below);
         Ok(())

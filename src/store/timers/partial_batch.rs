@@ -49,7 +49,8 @@ impl Wheel {
             // The copy of a delayed message names its original in the same field.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
             // Those of a tick are taken in their order.
-            if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis)) {
+            if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
+            {
                 self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);
             }
         }

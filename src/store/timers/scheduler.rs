@@ -88,7 +88,10 @@ impl TimerStep {
         }
         let has_more = wheel.advance(self.now.wall)?;
         if self.delivery == Some(Delivery::Append) && wheel.reclaim_left_timers(disk)? {
-            self.external = self.wheel.take().map(|wheel| ExternalProgress { escaped: wheel.escaped, ..ExternalProgress::default() });
+            self.external = self
+                .wheel
+                .take()
+                .map(|wheel| ExternalProgress { escaped: wheel.escaped, ..ExternalProgress::default() });
             return self.try_run(disk);
         }
         self.view.shared.timers.set_delivered_until(wheel.delivered_until());
@@ -101,7 +104,8 @@ impl TimerStep {
             None => None,
         };
         wheel.save_and_publish_if_due(disk, self.now)?;
-        let not_before = if wheel.awaits_confirmation() { self.now.wall.plus(BATCH_DELAY_MILLIS) } else { Millis(i64::MIN) };
+        let not_before =
+            if wheel.awaits_confirmation() { self.now.wall.plus(BATCH_DELAY_MILLIS) } else { Millis(i64::MIN) };
         let status = WheelStatus {
             next_maintenance: if has_more { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
             next_due: wheel.next_due().map(|due| due.max(not_before)),
@@ -156,8 +160,11 @@ impl Store {
     }
 
     pub(in crate::store) fn wheel_deadline(&self) -> Option<Moment> {
-        let TimerScheduler { is_active: true, is_running: false, status, now, delivery, .. } = self.timers else { return None };
-        let is_expiring = status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
+        let TimerScheduler { is_active: true, is_running: false, status, now, delivery, .. } = self.timers else {
+            return None;
+        };
+        let is_expiring =
+            status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
         let has_to_append = delivery == Some(Delivery::Append) && (is_expiring || status.has_unlogged);
         let deadlines = [
             status.next_maintenance,
@@ -178,12 +185,17 @@ impl Store {
 
     pub(in crate::store) fn wheel_step(&mut self, now: Now, delivery: Option<Delivery>) -> Option<Box<TimerStep>> {
         let options = self.shared.options.timers.clone().filter(|_| self.timers.is_active)?;
-        let (wheel, external, is_corrupt) = (self.timers.wheel.take(), self.timers.external.take(), self.timers.is_corrupt);
+        let (wheel, external, is_corrupt) =
+            (self.timers.wheel.take(), self.timers.external.take(), self.timers.is_corrupt);
         self.timers.is_applying_external = external.is_some();
         Some(Box::new(TimerStep { view: self.view(), options, now, wheel, is_corrupt, external, delivery }))
     }
 
-    pub(in crate::store) fn on_wheel_step_done(&mut self, TimerStepResult { step, result }: TimerStepResult, events: &mut Vec<Event>) {
+    pub(in crate::store) fn on_wheel_step_done(
+        &mut self,
+        TimerStepResult { step, result }: TimerStepResult,
+        events: &mut Vec<Event>,
+    ) {
         if let Some(external) = &step.external {
             self.add_external_timer_progress(external);
         }
@@ -195,8 +207,11 @@ impl Store {
                 timers.status = status;
                 // Somebody else may have delivered while the job ran.
                 let basis = step.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
-                let is_current =
-                    |due: &DueBatch| due.progress_topic_end == basis && timers.external.is_none() && timers.delivery == Some(due.delivery);
+                let is_current = |due: &DueBatch| {
+                    due.progress_topic_end == basis
+                        && timers.external.is_none()
+                        && timers.delivery == Some(due.delivery)
+                };
                 events.extend(due.filter(is_current).map(Event::TimersDue));
             }
             Err(error @ Error::TimerLogCorrupt { .. }) => {

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use bytes::BufMut;
 
-use super::progress::{TimerProgress, Tick};
-use super::unit::{TimerLogOffset, SPAN_SLOTS, TimerUnit};
+use super::progress::{Tick, TimerProgress};
+use super::unit::{SPAN_SLOTS, TimerLogOffset, TimerUnit};
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::store::error::Error;
@@ -84,7 +84,9 @@ pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis
 /// Deletes the file and Java's snapshots of it.
 pub(super) fn delete(disk: &dyn Disk, root: &Path) -> Result<(), Error> {
     let entries = disk.list(root).map_err(Error::io("list", root))?;
-    let mut paths =
-        entries.iter().filter(|entry| entry.name.split('.').next() == Some(FILE_NAME)).map(|entry| root.join(&entry.name));
+    let mut paths = entries
+        .iter()
+        .filter(|entry| entry.name.split('.').next() == Some(FILE_NAME))
+        .map(|entry| root.join(&entry.name));
     paths.try_for_each(|path| disk.remove(&path).map_err(Error::io("delete", &path)))
 }

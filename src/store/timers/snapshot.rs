@@ -53,7 +53,8 @@ impl Snapshot {
         let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next = || rest.try_get_i64().ok();
-        let (units, newest) = (TimerLogOffset(next()?)..TimerLogOffset(next()?), (PhysicalOffset(next()?), Millis(next()?)));
+        let (units, newest) =
+            (TimerLogOffset(next()?)..TimerLogOffset(next()?), (PhysicalOffset(next()?), Millis(next()?)));
         let waiting = (0..next()?).map(|_| Some((next()?.try_into().ok()?, next()?))).collect::<Option<_>>()?;
         let mut slots = Slots::new();
         while let Some(time) = next() {

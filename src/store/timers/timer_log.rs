@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::unit::{MAGIC_AT, MAGIC_DONE, TimerLogOffset, UNIT_BYTES, TimerUnit};
+use super::unit::{MAGIC_AT, MAGIC_DONE, TimerLogOffset, TimerUnit, UNIT_BYTES};
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::record::BLANK_MAGIC;
 use crate::store::error::Error;
@@ -111,12 +111,16 @@ impl TimerLog {
     /// A unit, for who follows its chain; that ends where the files do.
     pub(super) fn read_backward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
         let unit = self.read(position, position.0 - READ_BEHIND_UNITS * UNIT_LEN..position.0 + UNIT_LEN)?;
-        Ok(TimerUnit { previous: unit.previous.filter(|previous| (self.saved.start..position).contains(previous)), ..unit })
+        Ok(TimerUnit {
+            previous: unit.previous.filter(|previous| (self.saved.start..position).contains(previous)),
+            ..unit
+        })
     }
 
     fn read(&mut self, position: TimerLogOffset, around: Range<i64>) -> Result<TimerUnit, Error> {
-        let unit_in =
-            |start: TimerLogOffset, bytes: &[u8]| bytes.get(usize::try_from(position.0 - start.0).ok()?..)?.first_chunk().copied();
+        let unit_in = |start: TimerLogOffset, bytes: &[u8]| {
+            bytes.get(usize::try_from(position.0 - start.0).ok()?..)?.first_chunk().copied()
+        };
         let mut found = unit_in(self.saved.end, &self.unsaved).or_else(|| unit_in(self.window.0, &self.window.1));
         if found.is_none() && self.saved.contains(&position) {
             let base = self.base_of(position);

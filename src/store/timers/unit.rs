@@ -53,7 +53,9 @@ impl TimerUnit {
         let slot = timer::slot_of(Millis(properties.slot?.parse().ok()?).plus(precision_millis), precision_millis);
         let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
         let (is_recall, is_beyond_span) = (properties.recalls.is_some(), slot > last_slot);
-        let is_early = properties.delivery_time(store_time).is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
+        let is_early = properties
+            .delivery_time(store_time)
+            .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
         Some(TimerUnit {
             previous: None,
             // A recall is needed until all of its slot is delivered.
@@ -98,7 +100,18 @@ impl TimerUnit {
         let [is_late, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
         let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(bits >> 4));
         let tick = Tick::new(store_time.plus(delay.into()), is_late);
-        Some(TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled })
+        Some(TimerUnit {
+            previous,
+            tick,
+            store_time,
+            offset,
+            physical,
+            size,
+            topic_hash,
+            is_recall,
+            is_beyond_span,
+            is_rolled,
+        })
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use super::checkpoint::{TimerCheckpointFile, EscapedProgress, ExternalProgress};
+use super::checkpoint::{EscapedProgress, ExternalProgress, TimerCheckpointFile};
 use super::delivery_gaps;
 use super::dequeue::TickScan;
 use super::metrics::WheelMetrics;
 use super::partial_batch::BATCH_START_FLAG;
-use super::progress::{TimerProgress, Tick};
+use super::progress::{Tick, TimerProgress};
 use super::slots::{self, Slot, Slots};
 use super::snapshot::Snapshot;
 use super::timer_log::TimerLog;
@@ -20,7 +20,7 @@ use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
 use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
-use crate::store::{ReadMode, Range, QueueScan, ScanEntry, ScanLimit, View};
+use crate::store::{QueueScan, Range, ReadMode, ScanEntry, ScanLimit, View};
 
 /// What one read of the timer topic takes, and the reads of one step.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
@@ -156,7 +156,8 @@ impl Wheel {
             return Ok(true);
         }
         self.index(now)?;
-        Ok(self.sweep(now)? || !self.awaits_confirmation() && (self.index_target.is_some() || self.horizon != Some(now)))
+        Ok(self.sweep(now)?
+            || !self.awaits_confirmation() && (self.index_target.is_some() || self.horizon != Some(now)))
     }
 
     /// Whether all is indexed but records that are written and not confirmed yet.
@@ -181,7 +182,8 @@ impl Wheel {
 
     /// Whether a unit is a recall that delivery has passed and that is still needed: a timer that was copied forward stands behind its recall.
     pub(super) fn is_lingering_recall(&self, unit: &TimerUnit) -> bool {
-        let slot_has_pending = || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
+        let slot_has_pending =
+            || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
         self.is_last_copy_of_recall(unit)
             && self.done.covers(unit.tick, unit.offset)
             && (self.is_catching_up() || slot_has_pending())
@@ -225,7 +227,10 @@ impl Wheel {
         Ok(())
     }
 
-    pub(super) fn apply_external(&mut self, ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress) {
+    pub(super) fn apply_external(
+        &mut self,
+        ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress,
+    ) {
         self.checkpoint.exceptions.close_gaps(last_read);
         self.escaped.merge(&escaped, self.timer_queue_range().max);
         let local_version = &mut self.checkpoint.java.version;
@@ -236,7 +241,8 @@ impl Wheel {
         }
         // A Java master that comes back takes the checkpoint of a slave unless its own has counted further, as it may have before it went.
         let local_version = &mut self.checkpoint.java.version;
-        local_version.counter = local_version.counter.saturating_add(if version.is_some() { 0 } else { ACTING_MASTER_VERSION_LEAD });
+        local_version.counter =
+            local_version.counter.saturating_add(if version.is_some() { 0 } else { ACTING_MASTER_VERSION_LEAD });
         self.done.merge(&progress);
         self.checkpoint.external.merge(&progress);
         self.is_dirty = true;
@@ -296,7 +302,9 @@ impl Wheel {
             }
             let scan = self.read(WHEEL_TIMER, self.indexed)?;
             for entry in &scan.entries {
-                match parse_record(entry).and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis)) {
+                match parse_record(entry)
+                    .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
+                {
                     Some(unit) => {
                         self.record_exceptions(&unit);
                         let previous = self.add_to_slot(&unit, true);
@@ -323,7 +331,10 @@ impl Wheel {
         let exceptions = &mut self.checkpoint.exceptions;
         // The copy began behind some timers, or they are damaged. They were stored before this one.
         if unit.offset > self.indexed {
-            delivery_gaps::extend_range(&mut exceptions.not_replicated, unit.store_time.plus(self.options.delay_max_millis));
+            delivery_gaps::extend_range(
+                &mut exceptions.not_replicated,
+                unit.store_time.plus(self.options.delay_max_millis),
+            );
         }
         if unit.is_rolled {
             delivery_gaps::extend_range(&mut exceptions.rolled, unit.tick.slot());
@@ -392,7 +403,8 @@ impl Wheel {
     /// When the oldest slot is over, if nothing waits in it. Later ones stay as long as it does, because Java goes on with all of them.
     fn first_slot_end(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
-        let has_pending = [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
+        let has_pending =
+            [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
         (!has_pending).then(|| time.plus(self.options.precision_millis))
     }
 
@@ -407,8 +419,15 @@ impl Wheel {
         let Some(horizon) = self.horizon else { return Millis(0) };
         let waiting = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
         // What a slave has left to its master counts as done here, but has not come.
-        let left_to_master = Some(&self.checkpoint.exceptions.left_to_master).filter(|left_to_master| !left_to_master.is_empty()).map(|left_to_master| left_to_master.start);
-        waiting.into_iter().chain(left_to_master).chain(self.index_target.map(|_| horizon)).min().unwrap_or(Millis(i64::MAX))
+        let left_to_master = Some(&self.checkpoint.exceptions.left_to_master)
+            .filter(|left_to_master| !left_to_master.is_empty())
+            .map(|left_to_master| left_to_master.start);
+        waiting
+            .into_iter()
+            .chain(left_to_master)
+            .chain(self.index_target.map(|_| horizon))
+            .min()
+            .unwrap_or(Millis(i64::MAX))
     }
 
     /// Where the record of the oldest timer lies.
@@ -476,7 +495,9 @@ impl Wheel {
     /// Writes a snapshot when a start would have much to add to the last one, or files are to go that this needs.
     fn refresh_snapshot(&mut self, disk: &dyn Disk) {
         let threshold = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
-        if !self.finished_chains.is_empty() || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest) {
+        if !self.finished_chains.is_empty()
+            || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest)
+        {
             return;
         }
         self.changes_since_snapshot = 0;
@@ -513,8 +534,9 @@ impl Wheel {
         let done_in_all_ticks = self.done_in_all_ticks();
         self.mark_copied(self.timer_queue_range().min..done_in_all_ticks)?;
         for (time, slot) in self.slots.iter() {
-            let is_partly_delivered =
-                [false, true].into_iter().any(|is_late| self.done.done_below(Tick::new(*time, is_late)) > done_in_all_ticks);
+            let is_partly_delivered = [false, true]
+                .into_iter()
+                .any(|is_late| self.done.done_below(Tick::new(*time, is_late)) > done_in_all_ticks);
             let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.log.start());
             while let Some(position) = next {
                 let unit = self.log.read_backward(position)?;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::figures::format_number;
+use super::stats::format_number;
 
 /// What stands in a panel.
 pub trait Draw {
@@ -117,7 +117,8 @@ impl Draw for BarPanel {
         let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
         let better = self.better;
         let unit = if self.unit.is_empty() { better.to_owned() } else { format!("{} ({better})", self.unit) };
-        let scale = draw_axes(out, origin, (&self.title, &unit), self.bars.iter().flatten().copied().fold(0.0, f64::max));
+        let scale =
+            draw_axes(out, origin, (&self.title, &unit), self.bars.iter().flatten().copied().fold(0.0, f64::max));
         let slot = width / as_f64(self.bars.len());
         for (index, (value, entry)) in self.bars.iter().zip(legend).enumerate() {
             let x = left + slot * as_f64(index) + slot * 0.2;

@@ -80,15 +80,19 @@ impl Cluster {
         access: Access,
     ) -> Result<Vec<TargetQueue>, Error> {
         let known = self.map_concurrently(topics, async |topic| Ok(self.route(topic).await?.is_some())).await?;
-        let with_route = |wanted| move |(topic, known): (&Arc<str>, &bool)| (*known == wanted).then(|| Arc::clone(topic));
+        let with_route =
+            |wanted| move |(topic, known): (&Arc<str>, &bool)| (*known == wanted).then(|| Arc::clone(topic));
         let old: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(with_route(true)).collect();
         let new: Vec<Arc<str>> = topics.iter().zip(&known).filter_map(with_route(false)).collect();
-        let mut found = self.map_concurrently(&old, async |topic| self.queues(common, topic, access, None).await).await?;
+        let mut found =
+            self.map_concurrently(&old, async |topic| self.queues(common, topic, access, None).await).await?;
         if !new.is_empty() {
             let masters = self.masters(common).await?;
             self.map_concurrently(&new, async |topic| self.create_topic(common, topic, &masters).await).await?;
             let masters = Some(masters.len());
-            found.extend(self.map_concurrently(&new, async |topic| self.queues(common, topic, access, masters).await).await?);
+            found.extend(
+                self.map_concurrently(&new, async |topic| self.queues(common, topic, access, masters).await).await?,
+            );
         }
         let mut found: Vec<TargetQueue> = found.into_iter().flatten().collect();
         found.sort_by_key(|target| target.queue);
@@ -151,8 +155,14 @@ impl Cluster {
     }
 
     /// The queues of one broker; the error names those that could be meant.
-    async fn filter_by_broker(&self, name: &str, topic: &str, found: Vec<TargetQueue>) -> Result<Vec<TargetQueue>, Error> {
-        let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) = found.into_iter().partition(|target| *target.broker == *name);
+    async fn filter_by_broker(
+        &self,
+        name: &str,
+        topic: &str,
+        found: Vec<TargetQueue>,
+    ) -> Result<Vec<TargetQueue>, Error> {
+        let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) =
+            found.into_iter().partition(|target| *target.broker == *name);
         if matching.is_empty() {
             self.brokers(Some(name)).await?;
         }
@@ -237,9 +247,15 @@ impl Cluster {
     }
 
     /// Asks a broker over the first connection; the answer must be success.
-    pub(super) async fn request_broker(&self, operation: &'static str, address: &str, command: Command) -> Result<Command, Error> {
+    pub(super) async fn request_broker(
+        &self,
+        operation: &'static str,
+        address: &str,
+        command: Command,
+    ) -> Result<Command, Error> {
         let response = self.clients[0].call(address, command, CALL_TIMEOUT).await;
-        let response = response.map_err(|source| Error::Call { what: operation, address: address.to_owned(), source })?;
+        let response =
+            response.map_err(|source| Error::Call { what: operation, address: address.to_owned(), source })?;
         ensure_success(operation, address, response)
     }
 
@@ -251,7 +267,8 @@ impl Cluster {
             for address in &addresses {
                 let response = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await;
                 let operation = "heartbeat";
-                let response = response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
+                let response =
+                    response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
                 ensure_success(operation, address, response)?;
             }
             let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.workers.clone());
@@ -394,7 +411,11 @@ fn refused_error(operation: &'static str, address: &str, response: &Command) -> 
     Error::Refused { what: operation, address: address.to_owned(), code: response.code, remark }
 }
 
-fn decode<T: serde::de::DeserializeOwned>(operation: &'static str, address: &str, response: &Command) -> Result<T, Error> {
+fn decode<T: serde::de::DeserializeOwned>(
+    operation: &'static str,
+    address: &str,
+    response: &Command,
+) -> Result<T, Error> {
     json::from_java(&response.body.to_bytes()).map_err(|error| Error::Malformed {
         what: operation,
         address: address.to_owned(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Error;
 use super::arguments::{ConsumeArguments, StartPosition};
 use super::cluster::{self, Access, Cluster, Role, TargetQueue};
-use super::finish::Completion;
+use super::completion::Completion;
 use super::interval::Recorders;
 use super::message::SENT_TIME_PROPERTY;
 use super::run::{RunningLoad, failure_reason};
@@ -75,7 +75,11 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
             messages_max: arguments.batch,
             next_offset: first_offset(&cluster, arguments, target).await?,
             recorders: Arc::clone(&recorders),
-            drain_until: if arguments.drain { Some(boundary_offset(&cluster, arguments, target, StartPosition::Last).await?) } else { None },
+            drain_until: if arguments.drain {
+                Some(boundary_offset(&cluster, arguments, target, StartPosition::Last).await?)
+            } else {
+                None
+            },
             completion: Arc::clone(&completion),
         };
         drop(cluster.workers.spawn(TaskKind::Load, &cluster.owner, worker.run()));
@@ -84,7 +88,11 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
 }
 
 /// Where the group stands in a queue, or where it begins.
-async fn first_offset(cluster: &Cluster, arguments: &ConsumeArguments, target: &TargetQueue) -> Result<QueueOffset, Error> {
+async fn first_offset(
+    cluster: &Cluster,
+    arguments: &ConsumeArguments,
+    target: &TargetQueue,
+) -> Result<QueueOffset, Error> {
     let topic = &arguments.shared.topic;
     let mut command = Command { code: request::QUERY_CONSUMER_OFFSET, ..Command::default() };
     let header = QueryConsumerOffsetRequest {

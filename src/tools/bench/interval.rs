@@ -67,7 +67,15 @@ impl IntervalStats {
         let longest = u64::try_from(LATENCY_MAX.as_micros()).unwrap_or(u64::MAX);
         let mut latency = Histogram::new_with_bounds(1, longest, 3).expect("valid bounds");
         latency.auto(false);
-        IntervalStats { messages: 0, bytes: 0, requests: 0, errors: BTreeMap::new(), late: 0, latency, in_flight: Vec::new() }
+        IntervalStats {
+            messages: 0,
+            bytes: 0,
+            requests: 0,
+            errors: BTreeMap::new(),
+            late: 0,
+            latency,
+            in_flight: Vec::new(),
+        }
     }
 
     /// One request with success.

@@ -52,7 +52,8 @@ pub(super) struct SendTimes {
 impl RequestBuilder {
     pub(super) fn new(group: &str, shape: RequestShape, run_id: u64) -> RequestBuilder {
         let sizes = shape.sizes;
-        let random_bytes: Vec<u8> = (0..sizes.max.div_ceil(8) as u64).flat_map(|word| mix(run_id ^ word).to_le_bytes()).collect();
+        let random_bytes: Vec<u8> =
+            (0..sizes.max.div_ceil(8) as u64).flat_map(|word| mix(run_id ^ word).to_le_bytes()).collect();
         RequestBuilder { group: group.to_owned(), shape, random_bytes: random_bytes.into(), run_id }
     }
 
@@ -117,7 +118,9 @@ impl RequestBuilder {
         let id = format!("{:016X}{number:016X}", self.run_id);
         let client_properties = [(key::UNIQ_KEY, id.as_str()), (key::WAIT_STORE_MSG_OK, "true")];
         let sent = self.shape.send_time.then(|| now.due_us.to_string());
-        properties::from_pairs(client_properties.into_iter().chain(sent.as_deref().map(|sent| (SENT_TIME_PROPERTY, sent))))
+        properties::from_pairs(
+            client_properties.into_iter().chain(sent.as_deref().map(|sent| (SENT_TIME_PROPERTY, sent))),
+        )
     }
 }
 

@@ -25,12 +25,10 @@ mod arguments;
 pub mod chart;
 mod cluster;
 mod colocated;
+mod completion;
 mod consume;
 #[doc(hidden)]
 pub mod deployment;
-#[doc(hidden)]
-pub mod figures;
-mod finish;
 mod interval;
 mod machine;
 mod message;
@@ -40,8 +38,10 @@ mod run;
 mod schedule;
 mod send;
 mod servers;
-mod stored;
-mod warmth;
+#[doc(hidden)]
+pub mod stats;
+mod steady_state;
+mod stored_count;
 
 pub use arguments::Arguments;
 pub use run::run;

@@ -6,11 +6,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Error;
 use super::arguments::Warmup;
-use super::interval::{IntervalStats, InFlightAtEnd, sum};
+use super::interval::{InFlightAtEnd, IntervalStats, sum};
 use super::report::{SecondSample, progress_line};
 use super::run::RunningLoad;
 use super::servers::{ResourceUsage, Servers};
-use super::warmth::SteadyStateDetector;
+use super::steady_state::SteadyStateDetector;
 use crate::env::{Env, Usage};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -44,7 +44,12 @@ pub(super) struct Monitor<'r> {
 }
 
 impl<'r> Monitor<'r> {
-    pub(super) fn new(env: &'r Env, load: &'r RunningLoad, servers: &[u32], show_progress: bool) -> Result<Monitor<'r>, Error> {
+    pub(super) fn new(
+        env: &'r Env,
+        load: &'r RunningLoad,
+        servers: &[u32],
+        show_progress: bool,
+    ) -> Result<Monitor<'r>, Error> {
         let interrupt = signal(SignalKind::interrupt()).map_err(Error::Start)?;
         let servers = Servers::find(servers)?;
         Ok(Monitor { env, load, finished: false, servers, interrupt, interrupted: false, show_progress })
@@ -137,7 +142,8 @@ impl<'r> Monitor<'r> {
             let intervals = self.load.recorders.take();
             let all = sum(&intervals);
             let at = self.env.clock.monotonic().saturating_sub(started_at);
-            continues = should_continue(&SecondSample::new(at, at.saturating_sub(last), &all), &all, &self.servers.sample());
+            continues =
+                should_continue(&SecondSample::new(at, at.saturating_sub(last), &all), &all, &self.servers.sample());
             last = at;
             merge(&mut brokers, intervals);
         }

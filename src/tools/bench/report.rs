@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::interval::{IntervalStats, InFlightAtEnd, Percentiles};
+use super::interval::{InFlightAtEnd, IntervalStats, Percentiles};
 use super::machine::Machine;
 use super::progress::Measurement;
 use super::servers::ResourceUsage;
@@ -223,7 +223,11 @@ pub(super) fn table(report: &Report) -> String {
     }
     let in_flight = &result.open_at_end;
     if in_flight.is_unusual {
-        let text = format!("{} sends, for up to {}: they count with their age", in_flight.requests, format_micros(in_flight.oldest_us));
+        let text = format!(
+            "{} sends, for up to {}: they count with their age",
+            in_flight.requests,
+            format_micros(in_flight.oldest_us)
+        );
         rows.push(("open at the end".into(), text));
     }
     rows.extend(result.errors.iter().map(|(reason, count)| (format!("failed: {reason}"), count.to_string())));
@@ -256,7 +260,12 @@ fn broker_row(result: &Totals) -> String {
         let _ = write!(text, ", {failed} failed");
     }
     if result.open_at_end.is_unusual {
-        let _ = write!(text, ", {} open for up to {}", result.open_at_end.requests, format_micros(result.open_at_end.oldest_us));
+        let _ = write!(
+            text,
+            ", {} open for up to {}",
+            result.open_at_end.requests,
+            format_micros(result.open_at_end.oldest_us)
+        );
     }
     text
 }
@@ -301,8 +310,10 @@ mod tests {
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };
         let result = Totals::new(&total, in_flight, Duration::from_secs(2));
         let quiet = Totals::new(&IntervalStats::new(), InFlightAtEnd::default(), Duration::from_secs(2));
-        let brokers =
-            vec![BrokerTotals { name: "a".into(), result: result.clone() }, BrokerTotals { name: "b".into(), result: quiet }];
+        let brokers = vec![
+            BrokerTotals { name: "a".into(), result: result.clone() },
+            BrokerTotals { name: "b".into(), result: quiet },
+        ];
         Report {
             load: "send",
             date: "2026-01-01T00:00:00+00:00".into(),

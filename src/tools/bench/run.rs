@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::arguments::{Arguments, Command, Mode, CommonArguments, Warmup, Workload};
+use super::arguments::{Arguments, Command, CommonArguments, Mode, Warmup, Workload};
 use super::cluster::{self, Cluster, Role, TargetQueue};
-use super::finish::Completion;
-use super::interval::{IntervalStats, InFlightAtEnd, Recorders};
+use super::completion::Completion;
+use super::interval::{InFlightAtEnd, IntervalStats, Recorders};
 use super::machine::{self, Machine};
 use super::progress::{Measurement, Monitor};
 use super::report::{self, BrokerTotals, GeneratorUsage, Report, ServerUsage, Settings, Totals};
@@ -121,7 +121,13 @@ async fn start(workload: &Workload, env: &Env) -> Result<RunningLoad, Error> {
     }
 }
 
-fn report(workload: &Workload, env: &Env, settings: Settings, targets: &[TargetQueue], measured: Measurement) -> Report {
+fn report(
+    workload: &Workload,
+    env: &Env,
+    settings: Settings,
+    targets: &[TargetQueue],
+    measured: Measurement,
+) -> Report {
     let in_flight = measured.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
     let broker_names = cluster::by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
     let broker = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
@@ -133,10 +139,17 @@ fn report(workload: &Workload, env: &Env, settings: Settings, targets: &[TargetQ
         date: date(env.clock.as_ref()),
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
-        settings: Settings { targets: self::target_names(targets), warmup_s: measured.warmup.as_secs_f64(), ..settings },
+        settings: Settings {
+            targets: self::target_names(targets),
+            warmup_s: measured.warmup.as_secs_f64(),
+            ..settings
+        },
         result: Totals::new(&measured.total, in_flight, measured.elapsed),
         brokers: broker_names.zip(&measured.brokers).map(broker).collect(),
-        server: measured.server.as_ref().map(|(before, after)| ServerUsage::new(before, after, measured.total.messages)),
+        server: measured
+            .server
+            .as_ref()
+            .map(|(before, after)| ServerUsage::new(before, after, measured.total.messages)),
         generator: measured.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measured)),
         seconds: measured.seconds,
     }

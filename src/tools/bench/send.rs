@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::Error;
 use super::arguments::{Mode, SendArguments};
 use super::cluster::{self, Access, Cluster, Role, TargetQueue};
-use super::finish::Completion;
+use super::completion::Completion;
 use super::interval::{IntervalStats, Recorders};
 use super::message::{RequestBuilder, SendTimes};
 use super::run::{RunningLoad, failure_reason};
-use super::schedule::{SendTiming, Overdue, Schedule};
-use super::stored::StoredCount;
+use super::schedule::{Overdue, Schedule, SendTiming};
+use super::stored_count::StoredCount;
 use crate::env::{Env, TaskKind, Tasks};
 use crate::protocol::codes::response;
 use crate::protocol::ids::Millis;
@@ -86,7 +86,12 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     for (connection, client) in cluster.clients.iter().enumerate() {
         for broker in (0..count).flat_map(|broker| std::iter::repeat_n(broker, workers as usize)) {
             let recorder_key = (broker, connection);
-            let worker = Worker { context: Arc::clone(&context), client: client.clone(), recorder_key, in_flight_since: AtomicU64::new(0) };
+            let worker = Worker {
+                context: Arc::clone(&context),
+                client: client.clone(),
+                recorder_key,
+                in_flight_since: AtomicU64::new(0),
+            };
             drop(cluster.workers.spawn(TaskKind::Load, &cluster.owner, worker.run()));
         }
     }

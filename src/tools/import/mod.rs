@@ -25,20 +25,20 @@
 //!
 //! `protocol::dledger_entry`, `choose`, `place`, `account` and `report` are pure. Must not know: who will serve the store.
 
-mod account;
 mod arguments;
-mod choose;
 mod error;
-mod place;
+mod log_files;
+mod relocate;
 mod report;
-mod row;
 mod run;
+mod scan;
+mod selection;
 mod settings;
 mod source;
+mod stats;
 mod target;
 #[cfg(test)]
 mod tests;
-mod walk;
 
 pub use crate::protocol::dledger_entry::EntryCorruption;
 pub use arguments::Arguments;

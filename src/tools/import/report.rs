@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::account::ImportStats;
-use super::choose::Candidate;
-use super::walk::ScanEnd;
+use super::scan::ScanEnd;
+use super::selection::Candidate;
+use super::stats::ImportStats;
 use crate::protocol::ids::PhysicalOffset;
 
 /// One line of the members' table.
@@ -53,7 +53,9 @@ fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     let term = chosen_candidate.last.map(|last| last.term);
     let equals = || others().filter(|other| other.last == chosen_candidate.last);
     if equals().next().is_some() {
-        match equals().all(|other| (other.votes, other.self_vote_term) < (chosen_candidate.votes, chosen_candidate.self_vote_term)) {
+        match equals().all(|other| {
+            (other.votes, other.self_vote_term) < (chosen_candidate.votes, chosen_candidate.self_vote_term)
+        }) {
             true => "no other log is newer, and it led the group last, so its topics and offsets are the newest",
             false => "no other log is newer, and it was named first",
         }
@@ -95,8 +97,7 @@ pub(super) fn summary(outcome: &ImportSummary<'_>) -> String {
     let (topics, queues) = stats.queues();
     let mut text = format!("imported       {}\ninto           {}\n", outcome.from.display(), outcome.to.display());
     let _ = writeln!(text, "messages       {} of {topics} topics in {queues} queues", stats.messages);
-    let _ =
-        writeln!(text, "bytes          {}, the log goes from {} to {}", stats.bytes, outcome.log.0, outcome.log.1);
+    let _ = writeln!(text, "bytes          {}, the log goes from {} to {}", stats.bytes, outcome.log.0, outcome.log.1);
     if let Some(last) = outcome.end.last {
         let committed = if outcome.committed < 0 { "nothing" } else { &outcome.committed.to_string() };
         let _ = writeln!(text, "last entry     {} of term {}, known as committed: {committed}", last.index, last.term);
@@ -175,7 +176,8 @@ mod tests {
 
     fn line(root: &'static str, last: Option<(i64, i64)>, crashed: bool) -> MemberLine<'static> {
         let last = last.map(|(term, index)| EntryId { term, index });
-        let candidate = Candidate { last, votes: 0, self_vote_term: None, committed: last.map_or(-1, |last| last.index - 2) };
+        let candidate =
+            Candidate { last, votes: 0, self_vote_term: None, committed: last.map_or(-1, |last| last.index - 2) };
         MemberLine { root: Path::new(root), candidate, term: last.map(|last| last.term + 1), crashed }
     }
 

@@ -3,19 +3,19 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::account::ImportStats;
 use super::arguments::Arguments;
-use super::choose;
 use super::error::ImportError;
-use super::place::Relocator;
-use super::report::{self, MemberLine, ImportSummary};
-use super::settings::{self, SettingsInput, Settings};
-use super::source::{SourceLocation, Source};
+use super::relocate::Relocator;
+use super::report::{self, ImportSummary, MemberLine};
+use super::scan::{self, ScanEnd};
+use super::selection;
+use super::settings::{self, Settings, SettingsInput};
+use super::source::{Source, SourceLocation};
+use super::stats::ImportStats;
 use super::target::{CommitLogWriter, Target};
-use super::walk::{self, ScanEnd};
 use crate::config::HostEnv;
 use crate::env::Disk;
-use crate::protocol::dledger_entry::{EntryCorruption, Entry, HEADER_BYTES, EntryKind};
+use crate::protocol::dledger_entry::{Entry, EntryCorruption, EntryKind, HEADER_BYTES};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
@@ -67,7 +67,7 @@ pub fn run(arguments: &Arguments, context: &mut ImportContext<'_>) -> Result<Str
 /// The member to import.
 fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> Result<&'a Source, ImportError> {
     let candidates: Vec<_> = sources.iter().map(|source| source.candidate(sources)).collect();
-    let index = choose::newest(&candidates);
+    let index = selection::newest(&candidates);
     let lines: Vec<MemberLine<'_>> = sources
         .iter()
         .zip(&candidates)
@@ -138,7 +138,8 @@ impl Import<'_> {
 
     fn settings(&self, context: &mut ImportContext<'_>) -> Result<Settings, ImportError> {
         let conf = self.arguments.conf.as_ref().map(|conf| context.outside.current_dir.join(conf));
-        let given = SettingsInput { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
+        let given =
+            SettingsInput { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
         let settings = settings::settings(&given, self.source, context.disk.as_ref(), context.outside)?;
         for warning in &settings.warnings.0 {
             (context.log)(&format!("warning: {warning}"));
@@ -150,7 +151,7 @@ impl Import<'_> {
     fn is_truncated(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
             && !self.source.stopped_at(end)
-            && walk::find_entry_after(&self.source.entries, end)?.is_some())
+            && scan::find_entry_after(&self.source.entries, end)?.is_some())
     }
 
     /// An end with entries behind it is none.
@@ -159,7 +160,7 @@ impl Import<'_> {
             return Ok(());
         }
         let entries = &self.source.entries;
-        match walk::find_entry_after(entries, end)? {
+        match scan::find_entry_after(entries, end)? {
             None => Ok(()),
             Some(next_entry) => Err(ImportError::Corrupt {
                 path: entries.path_of(end.at),
@@ -175,7 +176,7 @@ impl Import<'_> {
     fn check_committed(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed).collect();
-        match choose::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
+        match selection::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
             None => Ok(()),
             Some(index) => Err(ImportError::CommittedEntriesMissing {
                 log: self.source.root.clone(),
@@ -229,7 +230,13 @@ impl Import<'_> {
         let options = Options::new(store, broker.delay_levels);
         let (found, end) = self.target.build(options, context.now, context.log)?;
         if (found, end) != (stats.messages, relocator.end()) {
-            return Err(ImportError::VerificationFailed { path, found, expected: stats.messages, end, written: relocator.end() });
+            return Err(ImportError::VerificationFailed {
+                path,
+                found,
+                expected: stats.messages,
+                end,
+                written: relocator.end(),
+            });
         }
         Ok(())
     }
@@ -323,7 +330,7 @@ impl<'a> Copier<'a> {
     /// The messages of the entries go to their new places.
     fn copy_entries(&mut self, source: &Source) -> Result<ScanEnd, ImportError> {
         let files = &source.entries;
-        walk::scan_entries(files, files.start(), &mut |entry, at| self.copy_entry(entry, at))
+        scan::scan_entries(files, files.start(), &mut |entry, at| self.copy_entry(entry, at))
     }
 
     fn copy_entry(&mut self, entry: &Entry<'_>, at: PhysicalOffset) -> Result<(), ImportError> {

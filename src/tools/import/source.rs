@@ -14,10 +14,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::choose::Candidate;
 use super::error::ImportError;
-use super::row::LogFiles;
-use super::walk::{self, ScanEnd};
+use super::log_files::LogFiles;
+use super::scan::{self, ScanEnd};
+use super::selection::Candidate;
 use crate::env::{Disk, LockGuard};
 
 /// A value of `--from`.
@@ -92,11 +92,13 @@ impl Source {
         if entries.is_empty() {
             return Err(ImportError::NoLog { root, has_commit_log: !preceding_log.is_empty() });
         }
-        let texts = |name: &str| dledger_dir.as_ref().map(|dledger_dir| read_text(disk.as_ref(), &dledger_dir.join(name))).transpose();
+        let texts = |name: &str| {
+            dledger_dir.as_ref().map(|dledger_dir| read_text(disk.as_ref(), &dledger_dir.join(name))).transpose()
+        };
         let (checkpoint, term) = (texts("checkpoint")?.unwrap_or_default(), texts("currterm")?.unwrap_or_default());
         let crashed = disk.exists(&root.join("abort"));
         Ok(Source {
-            end: walk::find_end(&entries)?,
+            end: scan::find_end(&entries)?,
             term: numeric_property(&term, "currTerm"),
             id: dledger_dir.as_deref().and_then(id).map(str::to_owned),
             vote: property(&term, "voteLeader").map(str::to_owned),
@@ -114,7 +116,12 @@ impl Source {
     /// As an election sees it, with the votes of all that are given.
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
         let votes = all.iter().filter(|other| self.id.is_some() && other.vote == self.id).count();
-        Candidate { last: self.end.last, votes, self_vote_term: self.term.filter(|_| self.voted_for_itself()), committed: self.committed }
+        Candidate {
+            last: self.end.last,
+            votes,
+            self_vote_term: self.term.filter(|_| self.voted_for_itself()),
+            committed: self.committed,
+        }
     }
 
     /// Whether it led last, or wanted to.
@@ -143,9 +150,10 @@ fn dledger_dirs(disk: &dyn Disk, location: &SourceLocation) -> Result<(Option<Pa
             Err(ImportError::SeveralLogs { root: location.root.clone(), names })
         }
         // Of several only the one that holds the data is meant.
-        (several, data) => {
-            Ok((several.iter().find(|dledger_dir| data.iter().any(|data| data.starts_with(dledger_dir))).cloned(), data.to_vec()))
-        }
+        (several, data) => Ok((
+            several.iter().find(|dledger_dir| data.iter().any(|data| data.starts_with(dledger_dir))).cloned(),
+            data.to_vec(),
+        )),
     }
 }
 
@@ -190,7 +198,10 @@ mod tests {
             commit_log: commit_log.map(PathBuf::from),
         };
         assert_eq!(parse("/a").unwrap(), location("/a", &[], None));
-        assert_eq!(parse("a,data=b,data=/c,commitlog=d").unwrap(), location("/now/a", &["/now/b", "/c"], Some("/now/d")));
+        assert_eq!(
+            parse("a,data=b,data=/c,commitlog=d").unwrap(),
+            location("/now/a", &["/now/b", "/c"], Some("/now/d"))
+        );
         for invalid in ["", ",data=x", "/a,data=", "/a,x", "/a,log=x"] {
             assert!(matches!(parse(invalid), Err(ImportError::InvalidFrom { .. })), "{invalid}");
         }

@@ -129,10 +129,7 @@ impl Target {
                 Ok(store) => return Ok(store?),
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
                     let (done, total) = progress.bytes();
-                    log(&format!(
-                        "consume queues and index: {done} of {total} bytes, {} messages",
-                        progress.records()
-                    ));
+                    log(&format!("consume queues and index: {done} of {total} bytes, {} messages", progress.records()));
                 }
                 Err(crossbeam_channel::RecvTimeoutError::Disconnected) => {
                     let lost = std::io::Error::other("its thread ended");

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Arguments, EntryCorruption, ImportError, ImportContext, run};
+use super::{Arguments, EntryCorruption, ImportContext, ImportError, run};
 use crate::config::{Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::EntryId;
@@ -143,8 +143,12 @@ fn import(members: &[&Member], to: &Path, cut_damaged: bool) -> Result<String, I
 fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String, ImportError> {
     let arguments = Arguments { from, to: to.to_owned(), conf: None, delay_levels: None, cut_damaged };
     let outside = outside();
-    let mut machine =
-        ImportContext { disk: Arc::new(SystemDisk), outside: &outside, now: Millis(1_700_000_000_000), log: &mut |_| {} };
+    let mut machine = ImportContext {
+        disk: Arc::new(SystemDisk),
+        outside: &outside,
+        now: Millis(1_700_000_000_000),
+        log: &mut |_| {},
+    };
     run(&arguments, &mut machine)
 }
 

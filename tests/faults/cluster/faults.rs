@@ -16,13 +16,13 @@ use std::time::Instant;
 
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 
-use crate::cluster::network::{Host, Network, LinkCondition};
+use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::cluster::pair::{Pair, PairHosts};
-use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::Load;
+use crate::namespaces;
+use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer, until};
-use crate::world;
 
 /// Silence is noticed soon.
 const SHORT_HA_TIMEOUTS: &str = "haSendHeartbeatInterval = 500\nhaHousekeepingInterval = 2000\n";
@@ -50,14 +50,14 @@ enum Victim {
 
 #[test]
 fn sync_flush_keeps_what_both_acknowledged() -> Outcome<()> {
-    world::run_isolated("faults::cluster::faults::sync_flush_keeps_what_both_acknowledged", || {
+    namespaces::run_isolated("faults::cluster::faults::sync_flush_keeps_what_both_acknowledged", || {
         faults_under_load("SYNC_FLUSH")
     })
 }
 
 #[test]
 fn async_flush_keeps_what_both_acknowledged() -> Outcome<()> {
-    world::run_isolated("faults::cluster::faults::async_flush_keeps_what_both_acknowledged", || {
+    namespaces::run_isolated("faults::cluster::faults::async_flush_keeps_what_both_acknowledged", || {
         faults_under_load("ASYNC_FLUSH")
     })
 }
@@ -67,8 +67,11 @@ fn faults_under_load(flush: &str) -> Outcome<()> {
     runtime.block_on(async {
         let mut rng = SeededRng::from_environment();
         let network = Network::create(rng.next(), 2)?;
-        let hosts =
-            PairHosts { name_server: network.network_host(Host::TEST), master: network.network_host(MASTER), slave: network.network_host(SLAVE) };
+        let hosts = PairHosts {
+            name_server: network.network_host(Host::TEST),
+            master: network.network_host(MASTER),
+            slave: network.network_host(SLAVE),
+        };
         let pair = Pair::start(flush, hosts, SHORT_HA_TIMEOUTS).await?;
         let journal = Arc::new(Journal::default());
         let load = Some(Load::start(&pair.master.address, &journal, rng.next()));
@@ -91,8 +94,13 @@ struct Scenario {
 impl Scenario {
     /// Each fault once, with a victim each, both in orders of their own.
     fn plan(&mut self) -> Vec<(Fault, Victim)> {
-        let mut faults =
-            [Fault::Partitioned, Fault::MasterToSlaveBlocked, Fault::SlaveToMasterBlocked, Fault::PacketLoss, Fault::PacketDelay];
+        let mut faults = [
+            Fault::Partitioned,
+            Fault::MasterToSlaveBlocked,
+            Fault::SlaveToMasterBlocked,
+            Fault::PacketLoss,
+            Fault::PacketDelay,
+        ];
         let mut victims = [Victim::Neither, Victim::Master, Victim::Master, Victim::Slave, Victim::Slave];
         for last in (1..faults.len()).rev() {
             faults.swap(last, self.rng.between(0, last));
@@ -105,7 +113,11 @@ impl Scenario {
         let before = self.journal.count() + self.rng.between(1, 200);
         self.journal.wait_for(before).await;
         let (to_slave, to_master) = self.link_conditions(fault);
-        println!("{fault:?}, {victim:?} dies: {} acknowledged, {} late", self.journal.count(), self.journal.unconfirmed());
+        println!(
+            "{fault:?}, {victim:?} dies: {} acknowledged, {} late",
+            self.journal.count(),
+            self.journal.unconfirmed()
+        );
         self.network.set_link(MASTER, SLAVE, to_slave);
         self.network.set_link(SLAVE, MASTER, to_master);
         let responses = self.rng.between(6, 30);
@@ -114,7 +126,8 @@ impl Scenario {
         if to_slave == LinkCondition::BLOCKED || to_master == LinkCondition::BLOCKED {
             let unconfirmed = self.journal.unconfirmed() + self.rng.between(1, 6);
             self.journal.wait_for_unconfirmed(unconfirmed).await;
-            until("both notice the silence", || async { self.ha_connection_state().await == Some((false, false)) }).await;
+            until("both notice the silence", || async { self.ha_connection_state().await == Some((false, false)) })
+                .await;
         }
         self.kill(victim).await?;
         let responses = self.rng.between(1, 20);

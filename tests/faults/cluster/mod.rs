@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use pair::{Pair, PairHosts};
 
-use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::Load;
+use crate::rng::SeededRng;
 use crate::support::Outcome;
 
 #[derive(Clone, Copy, Debug)]

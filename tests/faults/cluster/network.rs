@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio_tun::Tun;
 
 use crate::cluster::member::NetworkHost;
-use crate::draws::SeededRng;
+use crate::rng::SeededRng;
 use crate::support::Outcome;
 
 /// A host by its number, and the end of a way.
@@ -90,7 +90,12 @@ impl Network {
 
     /// Makes all ways whole; returns how many packets were lost or delayed since the last time.
     pub fn heal(&self) -> usize {
-        self.relay.conditions.lock().unwrap().iter_mut().for_each(|conditions| conditions.fill(LinkCondition::default()));
+        self.relay
+            .conditions
+            .lock()
+            .unwrap()
+            .iter_mut()
+            .for_each(|conditions| conditions.fill(LinkCondition::default()));
         self.relay.affected_packets.swap(0, Ordering::Relaxed)
     }
 
@@ -131,7 +136,8 @@ impl Host {
             &["ip", "link", "set", "dev", name, "up"],
             &["ip", "link", "set", "dev", "lo", "up"],
         ] {
-            let full_command: Vec<&str> = nsenter_prefix.iter().map(String::as_str).chain(command.iter().copied()).collect();
+            let full_command: Vec<&str> =
+                nsenter_prefix.iter().map(String::as_str).chain(command.iter().copied()).collect();
             run(&full_command)?;
         }
         Ok(())

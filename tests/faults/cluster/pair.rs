@@ -17,7 +17,8 @@ pub struct PairHosts {
 }
 
 impl PairHosts {
-    pub const LOOPBACK: PairHosts = PairHosts { name_server: NetworkHost::LOOPBACK, master: NetworkHost::LOOPBACK, slave: NetworkHost::LOOPBACK };
+    pub const LOOPBACK: PairHosts =
+        PairHosts { name_server: NetworkHost::LOOPBACK, master: NetworkHost::LOOPBACK, slave: NetworkHost::LOOPBACK };
 }
 
 pub struct Pair {

@@ -10,8 +10,8 @@ use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 
-use crate::draws::SeededRng;
 use crate::load::create_topic;
+use crate::rng::SeededRng;
 use crate::support::process::Process;
 use crate::support::{
     DEADLINE, Outcome, Peer, broker_table, configuration, free_port, get, member_tables, pull_command, send_command,
@@ -35,8 +35,11 @@ impl TestMessage {
     fn random(rng: &mut SeededRng) -> TestMessage {
         let mut properties = String::new();
         for _ in 0..rng.between(0, 5) {
-            let name =
-                if rng.between(0, 1) == 0 { PROPERTY_NAMES[rng.between(0, 7)].to_owned() } else { random_text(rng, 1, 20) };
+            let name = if rng.between(0, 1) == 0 {
+                PROPERTY_NAMES[rng.between(0, 7)].to_owned()
+            } else {
+                random_text(rng, 1, 20)
+            };
             let value = match rng.between(0, 3) {
                 0 => PROPERTY_VALUES[rng.between(0, 5)].to_owned(),
                 1 => "\0".repeat(rng.between(1, 3000)),
@@ -76,7 +79,13 @@ fn random_topic_name(rng: &mut SeededRng) -> String {
 
 /// Sends to whoever takes it, and adds it to `sent` as often as it was stored. After a standstill of the machine a group has no leader for a
 /// moment, and the one it had may have stored what it refused.
-async fn send(peer: &Peer, brokers: &[String], topic: &str, message: TestMessage, sent: &mut Vec<TestMessage>) -> Outcome<()> {
+async fn send(
+    peer: &Peer,
+    brokers: &[String],
+    topic: &str,
+    message: TestMessage,
+    sent: &mut Vec<TestMessage>,
+) -> Outcome<()> {
     let (started, mut refused) = (Instant::now(), 0);
     loop {
         let mut errors = Vec::new();
@@ -194,7 +203,8 @@ async fn message_contents_survive_replication_and_kill() -> Outcome<()> {
         ports[2..].iter().all(|port| {
             let log = std::fs::read(log(port)).unwrap_or_default();
             written[1].3.iter().all(|record| {
-                let position = RecordView::parse(record, BodyCrc::Trust).map_or(0, |view| view.physical_offset.0 as usize);
+                let position =
+                    RecordView::parse(record, BodyCrc::Trust).map_or(0, |view| view.physical_offset.0 as usize);
                 log.get(position..position + record.len()) == Some(&record[..])
             })
         })

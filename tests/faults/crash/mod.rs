@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use program::Program;
 
-use crate::draws::SeededRng;
 use crate::journal::Journal;
 use crate::load::{self, Load};
+use crate::rng::SeededRng;
 use crate::support::{Outcome, Peer};
 
 /// Kills of one run.

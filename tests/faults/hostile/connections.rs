@@ -163,7 +163,13 @@ pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream
         limit.current = Some(needed);
         rustix::process::setrlimit(rustix::process::Resource::Nofile, limit)?;
     }
-    let ports = [&program.default_broker, &program.read_only_broker, &program.write_only_broker, &program.admin, &program.namesrv];
+    let ports = [
+        &program.default_broker,
+        &program.read_only_broker,
+        &program.write_only_broker,
+        &program.admin,
+        &program.namesrv,
+    ];
     let mut streams = Vec::new();
     for port in ports.iter().cycle().take(IDLE_CONNECTIONS) {
         streams.push(TcpStream::connect(port).await?);

@@ -2,7 +2,7 @@
 
 use tokio::net::TcpStream;
 
-use crate::hostile::small::SmallContainer;
+use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, Peer, get, until};
 

@@ -6,11 +6,11 @@ use std::process::Command;
 
 use mqcontainer::protocol::ids::QueueOffset;
 
-use crate::hostile::pipes::flood_log;
-use crate::hostile::small::SmallContainer;
+use crate::hostile::log_output::flood_log;
+use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
 use crate::support::{Outcome, PATIENT, Peer, get, until};
-use crate::{disk, world};
+use crate::{disk, namespaces};
 
 const TOPIC: &str = "T";
 /// Messages that consumers read again and again: as many as one answer holds.
@@ -24,7 +24,7 @@ const DEFAULTS: &str = "cleanFileForciblyEnable = false\ncleanResourceInterval =
 
 #[test]
 fn log_and_data_fill_one_disk() -> Outcome<()> {
-    world::run_isolated("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
+    namespaces::run_isolated("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(fill_disk_then_free_space())

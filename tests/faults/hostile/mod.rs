@@ -8,15 +8,15 @@
 
 mod connections;
 mod descriptors;
-mod endings;
 mod full_disk;
 mod healthy;
-mod left_out;
+mod log_output;
 mod memory;
-mod pipes;
 mod program;
 mod requests;
-mod small;
+mod setup;
+mod shutdown;
+mod unsupported_data;
 
 use healthy::HealthyClient;
 use memory::{CONNECTION_BYTES, MemoryBudget, READ_BYTES};

@@ -41,7 +41,8 @@ impl Program {
     /// Starts it and waits until its brokers serve.
     pub fn start() -> Outcome<Program> {
         let dir = tempfile::tempdir()?;
-        let [default_broker, read_only_broker, write_only_broker, admin, namesrv, http] = std::array::from_fn(|_| free_port());
+        let [default_broker, read_only_broker, write_only_broker, admin, namesrv, http] =
+            std::array::from_fn(|_| free_port());
         let limits = "[broker.limits]\ninflight_bytes = \"8MiB\"\n";
         let tables = [
             broker_table("open", default_broker) + &format!("maxMessageSize = {MESSAGE_MAX}\n{PATIENT}") + limits,

@@ -49,12 +49,28 @@ pub async fn check(program: &Program) -> Outcome<usize> {
     let fast_addresses = [Program::fast_address(&program.default_broker)?, Program::fast_address(&program.admin)?];
     let missing_path = program.file("missing.conf").display().to_string();
     let tables = [
-        ("a broker", &program.default_broker, [sends(), unsupported_messages(), batches(), pulls(), bodies(), topics(), settings()].concat()),
+        (
+            "a broker",
+            &program.default_broker,
+            [sends(), unsupported_messages(), batches(), pulls(), bodies(), topics(), settings()].concat(),
+        ),
         ("a broker without rights", &program.read_only_broker, read_only_broker()),
-        ("a broker that is not read", &program.write_only_broker, vec![pull("pull from it", &[], 16, "brokerPermission")]),
-        ("its fast port", &fast_addresses[0], vec![case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported")]),
+        (
+            "a broker that is not read",
+            &program.write_only_broker,
+            vec![pull("pull from it", &[], 16, "brokerPermission")],
+        ),
+        (
+            "its fast port",
+            &fast_addresses[0],
+            vec![case("unknown code", 9999, &[], b"", 3, " request type 9999 not supported")],
+        ),
         ("the container", &program.admin, container(&missing_path)),
-        ("the container's fast port", &fast_addresses[1], vec![case("unknown code", -1, &[], b"", 3, " request type -1 not")]),
+        (
+            "the container's fast port",
+            &fast_addresses[1],
+            vec![case("unknown code", -1, &[], b"", 3, " request type -1 not")],
+        ),
         ("the NameServer", &program.namesrv, name_server()),
     ];
     let (mut count, mut mismatches) = (0, String::new());
@@ -63,7 +79,8 @@ pub async fn check(program: &Program) -> Outcome<usize> {
             let response = peer.ask(address, command).await.map_err(|error| format!("{port}: {name}: {error}"))?;
             let actual_remark = response.remark.unwrap_or_default();
             if response.code != code || !actual_remark.contains(remark) {
-                mismatches += &format!("\n{port}: {name}: {} {actual_remark:?} instead of {code} {remark:?}", response.code);
+                mismatches +=
+                    &format!("\n{port}: {name}: {} {actual_remark:?} instead of {code} {remark:?}", response.code);
             }
             count += 1;
         }
@@ -279,7 +296,14 @@ fn name_server() -> Vec<Case> {
     vec![
         case("a message", request::SEND_MESSAGE_V2, SEND, b"body", 3, " request type 310 not supported"),
         case("no topic", request::GET_ROUTEINFO_BY_TOPIC, &[], b"", 1, "the required field topic is missing"),
-        case("an unknown topic", request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "../..")], b"", 17, "No topic route info"),
+        case(
+            "an unknown topic",
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", "../..")],
+            b"",
+            17,
+            "No topic route info",
+        ),
         register("no JSON", &[], b"{\"topicConfigSerializeWrapper\":", "cannot be read"),
         register("deep JSON", &[], &[b'['; 200_000], "cannot be read"),
         register("another checksum", &[("bodyCrc32", "1")], b"{}", "crc32 not match"),

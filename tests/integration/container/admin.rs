@@ -10,7 +10,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::container::AddBrokerRequest;
 
-use crate::container::faulty::{Faults, FaultyDisk};
+use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, java_conf, until};
 
 /// A request of one code with a text body.
@@ -99,7 +99,10 @@ async fn invalid_add_broker_requests_are_rejected_with_java_remarks() -> Outcome
     let peer = Peer::new();
 
     let mut no_path = Command { code: request::ADD_BROKER, ..Command::default() };
-    assert_eq!(code_and_remark(&peer.ask(&running.admin, no_path.clone()).await?), (1, "addBroker config path is empty"));
+    assert_eq!(
+        code_and_remark(&peer.ask(&running.admin, no_path.clone()).await?),
+        (1, "addBroker config path is empty")
+    );
     AddBrokerRequest { config_path: Some(" ") }.encode(&mut no_path.ext);
     assert_eq!(code_and_remark(&peer.ask(&running.admin, no_path).await?), (1, "addBroker config path is empty"));
 
@@ -170,9 +173,14 @@ async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> O
     assert_eq!(std::fs::read_to_string(&conf)?, format!("{before}fileReservedTime=71\n"), "all other lines stay");
 
     faults.replaces_fail.store(true, Ordering::SeqCst);
-    let expected_remark = format!("changed in memory, but the file was not written: {}: injected by the test", conf.display());
+    let expected_remark =
+        format!("changed in memory, but the file was not written: {}: injected by the test", conf.display());
     for _ in 0..2 {
-        assert_eq!(code_and_remark(&update(70).await?), (1, expected_remark.as_str()), "also when it is asked for again");
+        assert_eq!(
+            code_and_remark(&update(70).await?),
+            (1, expected_remark.as_str()),
+            "also when it is asked for again"
+        );
         assert_eq!(reserved_time_line().await?, "fileReservedTime=70");
         assert_eq!(std::fs::read_to_string(&conf)?, format!("{before}fileReservedTime=71\n"));
     }

@@ -9,8 +9,8 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
-use crate::container::faulty::{Faults, FaultyDisk};
-use crate::container::rules::ScrapeHistory;
+use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::container::promql::ScrapeHistory;
 use crate::container::slaves::slave_table;
 use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, java_conf};
 
@@ -46,10 +46,8 @@ async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> Outcome<()> 
     let (a, b, slave) = (free_port(), free_port(), free_port());
     let occupied_port = TcpListener::bind(("127.0.0.1", b))?;
     let dir = tempfile::tempdir()?;
-    let tables = broker_table("a", a)
-        + "totalReplicas = 2\n"
-        + &slave_table("a", 1, slave, dir.path())
-        + &broker_table("b", b);
+    let tables =
+        broker_table("a", a) + "totalReplicas = 2\n" + &slave_table("a", 1, slave, dir.path()) + &broker_table("b", b);
     let running = Running::start_in(dir, &tables, |env| env).await?;
     let (peer, mut watcher) = (Peer::new(), AlertWatcher::new(&running));
     watcher.until_alert("BrokerDown", true, "node_id=\"b\"").await?;
@@ -85,8 +83,7 @@ async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> Outcome<()> 
 async fn alerts_fire_for_a_full_disk_failing_sends_and_growing_lag() -> Outcome<()> {
     let (port, dir, faults) = (free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
-    let running =
-        Running::start_in(dir, &broker_table("a", port), |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let running = Running::start_in(dir, &broker_table("a", port), |env| Env { disk: Arc::new(disk), ..env }).await?;
     let (peer, broker, mut watcher) = (Peer::new(), format!("127.0.0.1:{port}"), AlertWatcher::new(&running));
     for number in 0..=1_000 {
         peer.send(&broker, "T", &number.to_string()).await?;

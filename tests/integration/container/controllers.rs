@@ -32,8 +32,10 @@ pub async fn start(dir: TempDir, addresses: &[String], number: usize) -> Outcome
 }
 
 async fn until_endpoint_contains(running: &Running, path: &str, status: u16, text: &str) {
-    until(text, || async { running.page(path).await.is_ok_and(|response| response.0 == status && response.1.contains(text)) })
-        .await;
+    until(text, || async {
+        running.page(path).await.is_ok_and(|response| response.0 == status && response.1.contains(text))
+    })
+    .await;
 }
 
 /// Makes a broker name known to whichever of them leads.
@@ -72,10 +74,20 @@ async fn three_controllers_stay_available_during_a_rolling_restart() -> Outcome<
     }
     let labels = format!(r#"address="{}",group="controller",peer_id="n0""#, addresses[0]);
     until_endpoint_contains(&controllers[0], "/metrics", 200, &format!("\nrole{{{labels}}} ")).await;
-    until_endpoint_contains(&controllers[0], "/metrics", 200, &format!(r#"active_broker_num{{{labels},cluster="c",broker_set="broker-0"}} 0"#))
-        .await;
-    until_endpoint_contains(&controllers[0], "/metrics", 200, &format!(r#"request_total{{{labels},request_type="CONTROLLER_APPLY_BROKER_ID""#))
-        .await;
+    until_endpoint_contains(
+        &controllers[0],
+        "/metrics",
+        200,
+        &format!(r#"active_broker_num{{{labels},cluster="c",broker_set="broker-0"}} 0"#),
+    )
+    .await;
+    until_endpoint_contains(
+        &controllers[0],
+        "/metrics",
+        200,
+        &format!(r#"request_total{{{labels},request_type="CONTROLLER_APPLY_BROKER_ID""#),
+    )
+    .await;
     for running in controllers {
         running.stop().await;
     }
@@ -204,7 +216,8 @@ fn java_controller_config_files_load_unchanged() {
         assert!(output.starts_with(expected), "{text}\n{output}");
     };
     let three_peers = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
-    let (second_member, standalone_summary) = (format!("{three_peers}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
+    let (second_member, standalone_summary) =
+        (format!("{three_peers}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
     check(&second_member, standalone_summary);
     check(&format!("{second_member}scanNotActiveBrokerInterval=500\nmetricsExporterType=PROM"), standalone_summary);
     let in_namesrv = format!("{second_member}enableControllerInNamesrv = true\nmetricsExporterType=PROM\n");

@@ -78,7 +78,8 @@ async fn agreed_leader(running: &[&Running], members: usize) -> i64 {
                 statuses.extend(member_statuses(member_container).await.unwrap_or_default());
             }
             let claimed_leader = statuses.iter().find(|(_, status)| status["role"] == "leader").map(|(id, _)| *id);
-            let agreed = claimed_leader.filter(|id| statuses.values().all(|status| status["leader"] == format!("n{id}")));
+            let agreed =
+                claimed_leader.filter(|id| statuses.values().all(|status| status["leader"] == format!("n{id}")));
             if let (Some(id), true) = (agreed, statuses.len() == members) {
                 *leader_slot = id;
                 return;
@@ -158,8 +159,7 @@ fn container_config(dir: &Path, ports: (u16, u16), table: &str, namesrv: Option<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container() -> Outcome<()>
-{
+async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container() -> Outcome<()> {
     let dirs: [TempDir; 3] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
     let brokers = [free_port(), free_port(), free_port()];
     let own_ports = [(free_port(), free_port()), (free_port(), free_port()), (free_port(), free_port())];
@@ -180,8 +180,10 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
         let all: Vec<&Running> = containers.iter().flatten().collect();
         // The vote of a new member that has not copied the log yet counts only with everybody's.
         for member_container in &all {
-            until("it has the log", || async { member_container.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-                .await;
+            until("it has the log", || async {
+                member_container.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+            })
+            .await;
         }
         let leader = usize::try_from(agreed_leader(&all, 3).await)?;
         until("one stream to each of the others", || async {

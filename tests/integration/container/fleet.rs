@@ -84,7 +84,11 @@ impl Fleet {
                 settings.auto_in_sync, settings.remote_escape
             );
             let store = format!("storePathRootDir = \"{}\"\n", dir.join(format!("g{group}-{id}")).display());
-            broker_table(&group_name(group), self.brokers[&(group, id)]) + &identity + GROUP_CONFIG + &feature_flags + &store
+            broker_table(&group_name(group), self.brokers[&(group, id)])
+                + &identity
+                + GROUP_CONFIG
+                + &feature_flags
+                + &store
         };
         let tables: String = (0..SIZE).map(table).collect();
         let text = configuration(dir, self.ports[container].0, self.ports[container].1, &tables);

@@ -14,14 +14,17 @@ use mqcontainer::protocol::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::container::faulty::{Faults, FaultyDisk};
+use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::container::slaves::{slave_table, until_metadata_synced};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
 
 /// The values of a series on a page, of whoever has these labels.
 fn series_values(exposition: &str, name: &str, labels: &str) -> Vec<f64> {
     let lines = exposition.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} "));
-    lines.filter(|(series_labels, _)| series_labels.contains(labels)).filter_map(|(_, value)| value.parse().ok()).collect()
+    lines
+        .filter(|(series_labels, _)| series_labels.contains(labels))
+        .filter_map(|(_, value)| value.parse().ok())
+        .collect()
 }
 
 async fn scrape_values(running: &Running, name: &str, labels: &str) -> Vec<f64> {
@@ -29,8 +32,10 @@ async fn scrape_values(running: &Running, name: &str, labels: &str) -> Vec<f64> 
 }
 
 pub async fn until_metric_is(running: &Running, name: &str, labels: &str, expected: &[f64]) {
-    until(&format!("{name} of {labels}: {expected:?}"), || async { scrape_values(running, name, labels).await == expected })
-        .await;
+    until(&format!("{name} of {labels}: {expected:?}"), || async {
+        scrape_values(running, name, labels).await == expected
+    })
+    .await;
 }
 
 /// A heartbeat of a consumer of `T`.
@@ -38,7 +43,8 @@ fn heartbeat(client: &str, version: i32) -> Command {
     let subscription = SubscriptionData { topic: "T".into(), sub_string: "*".into(), ..SubscriptionData::default() };
     let data =
         ConsumerData { group_name: "g".into(), subscription_data_set: vec![subscription], ..ConsumerData::default() };
-    let heartbeat_data = HeartbeatData { client_id: client.into(), consumer_data_set: vec![data], ..HeartbeatData::default() };
+    let heartbeat_data =
+        HeartbeatData { client_id: client.into(), consumer_data_set: vec![data], ..HeartbeatData::default() };
     Command { code: request::HEART_BEAT, version, body: json::to_java(&heartbeat_data).into(), ..Command::default() }
 }
 
@@ -112,8 +118,10 @@ async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> Outcome<
     let disk = disk(dir.path());
     let running = Running::start_in(dir, &broker_table("a", port), |env| Env { disk, ..env }).await?;
     for name in ["rocketmq_consumer_lag_latency_milliseconds", "rocketmq_consumer_queueing_latency_milliseconds"] {
-        until(name, || async { scrape_values(&running, name, "consumer_group=\"g\"").await.iter().any(|age| *age > 0.0) })
-            .await;
+        until(name, || async {
+            scrape_values(&running, name, "consumer_group=\"g\"").await.iter().any(|age| *age > 0.0)
+        })
+        .await;
     }
     let name = "rocketmq_storage_message_reserve_time_milliseconds";
     until("the age of the log", || async { !scrape_values(&running, name, "").await.is_empty() }).await;
@@ -142,7 +150,10 @@ async fn a_broker_with_a_hung_disk_reports_its_last_known_metrics() -> Outcome<(
         until_metric_is(&running, "mqcontainer_broker_writable", "node_id=\"a\"", &[0.0]).await;
         let (_, exposition) = running.page("/metrics").await?;
         assert_eq!(
-            (series_values(&exposition, name, labels), series_values(&exposition, "mqcontainer_broker_up", "node_id=\"b\"")),
+            (
+                series_values(&exposition, name, labels),
+                series_values(&exposition, "mqcontainer_broker_up", "node_id=\"b\"")
+            ),
             (vec![1.0], vec![1.0])
         );
         faults.set_stuck(false);
@@ -168,7 +179,8 @@ async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_lead
     let label = |line: &str, name: &str| {
         line.split_once(&format!("{name}=\""))?.1.split_once('"').map(|(value, _)| value.to_owned())
     };
-    let lines: Vec<&str> = exposition.lines().filter(|line| line.starts_with("mqcontainer_replica_lag_bytes{")).collect();
+    let lines: Vec<&str> =
+        exposition.lines().filter(|line| line.starts_with("mqcontainer_replica_lag_bytes{")).collect();
     let leader = lines.first().and_then(|line| label(line, "broker_id")).ok_or("nobody leads")?;
     let mut members: BTreeSet<String> = lines.iter().filter_map(|line| label(line, "replica")).collect();
     assert!(members.insert(leader.clone()), "{lines:?}");

@@ -110,8 +110,10 @@ async fn a_master_and_its_slave_swap_roles_by_configuration() -> Outcome<()> {
     let application = Application::start(&namesrv.namesrv, &["a"]);
     for _ in 0..2 {
         application.wait_for_acks("a", 100).await;
-        until("the slave follows", || async { running_slave.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-            .await;
+        until("the slave follows", || async {
+            running_slave.page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+        })
+        .await;
         master.stop(running_master).await;
         slave.stop(running_slave).await;
         master.edit(MASTER, SLAVE)?;

@@ -200,7 +200,8 @@ async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Outc
 
 #[tokio::test]
 async fn routes_name_the_proxy_for_every_broker() -> Outcome<()> {
-    for (access, advertised) in [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
+    for (access, advertised) in
+        [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
     {
         let proxy = ProxyFixture::start(&format!("remotingAccessAddr = \"{access}\"")).await?;
         let advertised = advertised.replace("PORT", proxy.remoting.trim_start_matches("127.0.0.1:"));
@@ -226,13 +227,16 @@ async fn pop_and_ack_are_forwarded_to_their_broker() -> Outcome<()> {
     let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     peer.call(remoting, send_to("b", "popped")).await?;
     let queue = [("bname", "b"), ("consumerGroup", "g"), ("topic", "wide"), ("queueId", "0")];
-    let make_request = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
+    let make_request =
+        |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
     let now = std::time::UNIX_EPOCH.elapsed()?.as_millis().to_string();
     let times = [("invisibleTime", "600000"), ("pollTime", "50000"), ("bornTime", &now)];
-    let popped = make_request(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
+    let popped =
+        make_request(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
     assert_eq!(records(&popped.body.to_bytes(), BodyCrc::Check).next().ok_or("no message")??.body, b"popped");
     let [time, revive] = ["popTime", "reviveQid"].map(|name| popped.ext.get(name).unwrap());
-    make_request(request::ACK_MESSAGE, &[("offset", "0"), ("extraInfo", &format!("0 {time} 600000 {revive} 0 b 0 0"))]).await?;
+    make_request(request::ACK_MESSAGE, &[("offset", "0"), ("extraInfo", &format!("0 {time} 600000 {revive} 0 b 0 0"))])
+        .await?;
     Ok(())
 }
 
@@ -243,7 +247,8 @@ async fn repeated_queries_by_key_reach_every_broker() -> Outcome<()> {
         peer.call(remoting, send_to(broker, broker)).await?;
     }
     let max_timestamp = i64::MAX.to_string();
-    let fields = [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &max_timestamp)];
+    let fields =
+        [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &max_timestamp)];
     let query_bodies = || async {
         let bytes = peer.ask(remoting, command(request::QUERY_MESSAGE, &fields, "")).await.unwrap().body.to_bytes();
         records(&bytes, BodyCrc::Check).flat_map(|record| record.unwrap().body.to_vec()).collect::<Vec<u8>>()
@@ -285,14 +290,22 @@ async fn requests_that_cannot_be_forwarded_get_an_explanation() -> Outcome<()> {
     for (proxy, request, code, expected_text) in [
         (&with_both_brokers, pull_command("wide", QueueOffset(0)), response::VERSION_NOT_SUPPORTED, "bname"),
         (&with_both_brokers, pull_command("absent", QueueOffset(0)), response::TOPIC_NOT_EXIST, "absent"),
-        (&with_both_brokers, create_topic_command("new", "NORMAL", 1), response::REQUEST_CODE_NOT_SUPPORTED, "NameServer"),
+        (
+            &with_both_brokers,
+            create_topic_command("new", "NORMAL", 1),
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            "NameServer",
+        ),
         (&with_both_brokers, command(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
         (&with_both_brokers, send_to("c", "lost"), response::SYSTEM_ERROR, "no master of c"),
         (&proxy, send_to("a", "lost"), response::SYSTEM_ERROR, ""),
         (&proxy, send_to("b", "the other one serves"), response::SUCCESS, ""),
     ] {
         let response = proxy.peer.ask(&proxy.remoting, request).await?;
-        assert!(response.code == code && response.remark.as_deref().unwrap_or_default().contains(expected_text), "{response:?}");
+        assert!(
+            response.code == code && response.remark.as_deref().unwrap_or_default().contains(expected_text),
+            "{response:?}"
+        );
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use mqcontainer::env::Env;
 
 use crate::child::Child;
 use crate::container::clock::SkippingClock;
-use crate::container::faulty::{Faults, FaultyDisk};
+use crate::container::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
 
 #[tokio::test]

@@ -62,7 +62,8 @@ async fn a_slave_finds_its_master_in_the_process_or_at_a_name_server() -> Outcom
     let route = Peer::new().route_data(&running.namesrv, "TBW102").await?;
     let addresses: Vec<(i64, String)> =
         route.broker_datas[0].broker_addrs.iter().map(|(id, address)| (*id, address.clone())).collect();
-    let expected = [(0, master), (1, local_slave), (2, remote_slave)].map(|(id, port)| (id, format!("127.0.0.1:{port}")));
+    let expected =
+        [(0, master), (1, local_slave), (2, remote_slave)].map(|(id, port)| (id, format!("127.0.0.1:{port}")));
     assert_eq!(addresses, expected);
     other.stop().await;
     running.stop().await;
@@ -146,7 +147,8 @@ async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> Outco
         + "slaveReadEnable = true\n"
         + &slave_table("a", 2, backup_slave, dir.path());
     let running = Running::start_in(dir, &tables, |env| env).await?;
-    let [master, readable_slave, backup_slave] = [master, readable_slave, backup_slave].map(|port| format!("127.0.0.1:{port}"));
+    let [master, readable_slave, backup_slave] =
+        [master, readable_slave, backup_slave].map(|port| format!("127.0.0.1:{port}"));
     let peer = Peer::new();
     for number in 0..3 {
         peer.send(&master, "T", &number.to_string()).await?;
@@ -162,7 +164,9 @@ async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> Outco
     // A master that is gone answers nobody: the slave does.
     peer.remove_broker(&running.admin, "a").await?;
     until("the slave answers by itself", || async {
-        pull_summary(&peer, &readable_slave, "T", 3).await.is_ok_and(|actual| actual == (response::PULL_NOT_FOUND, 0, 0))
+        pull_summary(&peer, &readable_slave, "T", 3)
+            .await
+            .is_ok_and(|actual| actual == (response::PULL_NOT_FOUND, 0, 0))
     })
     .await;
     assert_eq!(pull_summary(&peer, &readable_slave, "T", 0).await?, (response::SUCCESS, 0, 3));

@@ -13,8 +13,8 @@ use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
 
-use crate::container::controlled::{NO_TIMEOUT, group_tables, find_in_role, start};
-use crate::container::fleet::{Fleet, SIZE, FleetSettings, query_offset};
+use crate::container::controller_mode::{NO_TIMEOUT, find_in_role, group_tables, start};
+use crate::container::fleet::{Fleet, FleetSettings, SIZE, query_offset};
 use crate::container::metrics::until_metric_is;
 use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, send_command, until};
 
@@ -105,7 +105,10 @@ async fn a_promoted_slave_checks_back_open_transactions() -> Outcome<()> {
     assert_eq!(bodies(&peer, &master).await, "done open");
     for (series, value) in [("rocketmq_commit_messages_total{", " 1"), ("rocketmq_half_messages{", " 0")] {
         let is_match = |line: &str| line.starts_with(series) && line.contains("topic=\"T\"") && line.ends_with(value);
-        until(series, || async { running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match)) }).await;
+        until(series, || async {
+            running.page("/metrics").await.is_ok_and(|(_, metrics)| metrics.lines().any(is_match))
+        })
+        .await;
     }
     running.stop().await;
     Ok(())

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::broker::{self, PeerChannels, LocalLinks, RaftStatus, StartedBroker, Upstream};
+use mqcontainer::broker::{self, LocalLinks, PeerChannels, RaftStatus, StartedBroker, Upstream};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
 use mqcontainer::dispatch::{Dispatch, OpenPort};
@@ -129,8 +129,9 @@ impl Group {
         self.handles.lock().unwrap().insert(MemberId(member), running.started.handle.clone());
         // The last one is reached over TCP.
         if member < 2 {
-            self.local_links
-                .send_modify(|local_links| drop(local_links.insert(MemberId(member), running.started.local_link.clone())));
+            self.local_links.send_modify(|local_links| {
+                drop(local_links.insert(MemberId(member), running.started.local_link.clone()))
+            });
         }
         self.running.insert(member, running);
         Ok(())
@@ -279,7 +280,11 @@ pub async fn start(
 }
 
 /// Brings envelopes to brokers that are there.
-async fn deliver_envelopes(mut outgoing: mailbox::Receiver<Envelope>, handles: Handles, isolated: Arc<Mutex<BTreeSet<MemberId>>>) {
+async fn deliver_envelopes(
+    mut outgoing: mailbox::Receiver<Envelope>,
+    handles: Handles,
+    isolated: Arc<Mutex<BTreeSet<MemberId>>>,
+) {
     while let Some(Envelope { from, to, message, .. }) = outgoing.recv().await {
         let is_lost = {
             let isolated = isolated.lock().unwrap();

@@ -1,14 +1,14 @@
 //! Three members of a DLedger group: they elect a leader, take messages, lose leaders, and lose nothing that was acknowledged. And
 //! a directory that was a master's becomes a member's, and is a master's again.
 
-mod away;
-mod changing;
-mod damage;
-mod ends;
+mod consumer_offsets;
+mod corruption;
+mod expired_queue;
 mod group;
-mod positions;
-mod quiet;
-mod tables;
+mod long_outage;
+mod max_offsets;
+mod membership_change;
+mod metadata;
 
 use std::sync::Arc;
 
@@ -51,7 +51,10 @@ impl Producer {
                 match self.peer.send(&group.address(leader), TOPIC, &body).await {
                     Ok(_) => self.acknowledged.push(body),
                     Err(error)
-                        if matches!(response_code(&*error), Some(response::SERVICE_NOT_AVAILABLE | response::SYSTEM_ERROR)) => {}
+                        if matches!(
+                            response_code(&*error),
+                            Some(response::SERVICE_NOT_AVAILABLE | response::SYSTEM_ERROR)
+                        ) => {}
                     Err(error) => return Err(error),
                 }
                 if self.acknowledged.len() == wanted {

@@ -50,7 +50,8 @@ impl BackgroundLoad {
                 return Err("the load has ended".into());
             }
             let rate = line.split(" messages/s").next().and_then(|before| before.rsplit(' ').next());
-            matching_seconds = if rate.and_then(|rate| rate.parse().ok()).is_some_and(&is_wanted) { matching_seconds + 1 } else { 0 };
+            matching_seconds =
+                if rate.and_then(|rate| rate.parse().ok()).is_some_and(&is_wanted) { matching_seconds + 1 } else { 0 };
         }
         Ok(())
     }

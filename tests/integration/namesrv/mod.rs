@@ -3,7 +3,7 @@
 //! `requests`: codes, fields and bodies as tools send them. `registrar`: brokers and NameServers that come and go.
 //! `rivals`: two masters of one name.
 
+mod duplicate_master;
 mod harness;
 mod registrar;
 mod requests;
-mod rivals;

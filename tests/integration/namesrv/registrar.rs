@@ -8,7 +8,7 @@ use mqcontainer::namesrv::{RouteCounts, Settings};
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
 
-use crate::namesrv::harness::{DEADLINE, NameServer, Harness, request, registration_body};
+use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
 
 fn identity(name: &str) -> BrokerIdentity {
     BrokerIdentity { cluster: "c".into(), name: name.into(), id: BrokerId(0) }

@@ -4,7 +4,7 @@ use mqcontainer::namesrv::{Rules, Settings};
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::command::Command;
 
-use crate::namesrv::harness::{Harness, request, registration_body};
+use crate::namesrv::harness::{Harness, registration_body, request};
 
 const BROKER: [(&str, &str); 4] = [("brokerName", "a"), ("brokerAddr", "h:1"), ("clusterName", "c"), ("brokerId", "0")];
 
@@ -294,7 +294,11 @@ async fn members_are_notified_of_min_broker_id_change() {
     let slave_address = Some(slave.address.to_string());
     assert_eq!(
         (push.code, push.is_oneway(), values),
-        (code::NOTIFY_MIN_BROKER_ID_CHANGE, true, [Some("1".into()), Some("a".into()), slave_address, Some("h:1".into()), None],)
+        (
+            code::NOTIFY_MIN_BROKER_ID_CHANGE,
+            true,
+            [Some("1".into()), Some("a".into()), slave_address, Some("h:1".into()), None],
+        )
     );
     server.stop().await;
 }
@@ -319,7 +323,12 @@ impl FakeSlave {
         let (sender, receiver) = mqcontainer::env::mailbox::bounded(16);
         let listener = mqcontainer::remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
         let address = listener.local_addr();
-        listener.serve(&"slave".into(), std::sync::Arc::new(RequestRecorder(sender)), &harness.transport, &harness.env.tasks);
+        listener.serve(
+            &"slave".into(),
+            std::sync::Arc::new(RequestRecorder(sender)),
+            &harness.transport,
+            &harness.env.tasks,
+        );
         FakeSlave { address, pushes: tokio::sync::Mutex::new(receiver) }
     }
 

@@ -123,7 +123,8 @@ async fn large_frames_are_served_and_their_memory_is_released() {
 async fn oneway_requests_get_no_response() {
     let server = Server::start(Limits::default());
     let mut peer = server.peer().await;
-    peer.send_bytes(&encode_frames(&[oneway(ECHO, 1), oneway(DROP, 2), oneway(12345, 3), request(ECHO, 4, b"end")])).await;
+    peer.send_bytes(&encode_frames(&[oneway(ECHO, 1), oneway(DROP, 2), oneway(12345, 3), request(ECHO, 4, b"end")]))
+        .await;
     peer.expect_echo(4, b"end").await;
     assert_eq!(server.service.oneways.load(Ordering::SeqCst), 3);
     assert_eq!(server.count(|c| &c.frames_out), 1);

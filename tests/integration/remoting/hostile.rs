@@ -62,7 +62,8 @@ async fn only_requests_before_a_malformed_frame_are_served() {
     peer.send_bytes(&encode_frames(&[request(HOLD, 1, b"")])).await;
     until("it is held", || server.service.held() == 1).await;
     peer.try_send_bytes(
-        &[encode_frames(&[oneway(ECHO, 2)]).as_ref(), &with_length(0, &[]), &encode_frames(&[oneway(ECHO, 3)])].concat(),
+        &[encode_frames(&[oneway(ECHO, 2)]).as_ref(), &with_length(0, &[]), &encode_frames(&[oneway(ECHO, 3)])]
+            .concat(),
     )
     .await;
     peer.expect_closed().await;

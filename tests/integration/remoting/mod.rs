@@ -4,8 +4,8 @@
 //! else anything), `flow` (limits pause, refuse or close), `calls` (server to client), `lifecycle` (ports and connections
 //! begin and end), `local` (all of that without a socket, within a process).
 
+mod backpressure;
 mod calls;
-mod flow;
 mod frames;
 mod harness;
 mod hostile;

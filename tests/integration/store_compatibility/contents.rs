@@ -59,8 +59,13 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
     client.call(broker, send_command(TOPIC, Some("DELAY\u{1}2\u{2}"), Bytes::from_static(b"much later"))).await?;
 
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
-    UpdateConsumerOffsetRequest { consumer_group: GROUP, topic: TOPIC, queue_id: QueueId(0), commit_offset: CONSUMER_OFFSET }
-        .encode(&mut command.ext);
+    UpdateConsumerOffsetRequest {
+        consumer_group: GROUP,
+        topic: TOPIC,
+        queue_id: QueueId(0),
+        commit_offset: CONSUMER_OFFSET,
+    }
+    .encode(&mut command.ext);
     client.call(broker, command).await?;
     Ok(())
 }
@@ -101,7 +106,8 @@ pub async fn check_delayed(client: &Peer, broker: &str) -> Outcome<()> {
 
 /// Waits until a copy has the tables.
 pub async fn wait_for_metadata(client: &Peer, broker: &str) {
-    until("a copy has topic, group and position", || async { has_metadata(client, broker).await.unwrap_or(false) }).await;
+    until("a copy has topic, group and position", || async { has_metadata(client, broker).await.unwrap_or(false) })
+        .await;
 }
 
 async fn has_metadata(client: &Peer, broker: &str) -> Outcome<bool> {

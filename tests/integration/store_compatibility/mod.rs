@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pending::Handles;
-use server::{StoreDirs, Server, Writer};
+use server::{Server, StoreDirs, Writer};
 
 use crate::support::{Outcome, Peer, until};
 

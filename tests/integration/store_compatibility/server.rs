@@ -129,7 +129,11 @@ pub struct Server {
 
 impl Server {
     /// Opens these stores as if `age` had passed since they were written. Waits for a master, if one is among them.
-    pub async fn open(StoreDirs { dir, written_at }: StoreDirs, names: &[&'static str], age: Duration) -> Outcome<Server> {
+    pub async fn open(
+        StoreDirs { dir, written_at }: StoreDirs,
+        names: &[&'static str],
+        age: Duration,
+    ) -> Outcome<Server> {
         let (config_tables, addresses) = config_tables(dir.path(), names);
         let clock = Arc::new(OffsetClock(written_at + i64::try_from(age.as_millis())?, SystemClock::new()));
         let running = Running::start_in(dir, &config_tables, |env| Env { clock, ..env }).await?;

@@ -43,7 +43,8 @@ fn java_frames_round_trip() {
         confirmed: end,
         bytes: Bytes::from_static(bytes),
     };
-    let master_frames = [MasterFrame::Welcome { end, epochs: epochs.into() }, transfer(440, b"e\x02"), transfer(442, b"")];
+    let master_frames =
+        [MasterFrame::Welcome { end, epochs: epochs.into() }, transfer(440, b"e\x02"), transfer(442, b"")];
     let slave_frames =
         [SlaveFrame::Hello { broker: BrokerId(1), from_last_file: true, is_learner: false }, SlaveFrame::Report(end)];
     assert_eq!(frames(&bytes(MASTER_FRAMES_HEX), 1, MasterFrame::decode).unwrap(), master_frames);

@@ -84,7 +84,8 @@ fn contains_json(native: &Value, java: &Value) -> bool {
         }
         // Java's sets come in any order.
         (Value::Array(native), Value::Array(java)) => {
-            native.len() == java.len() && java.iter().all(|value| native.iter().any(|native| contains_json(native, value)))
+            native.len() == java.len()
+                && java.iter().all(|value| native.iter().any(|native| contains_json(native, value)))
         }
         (native, java) => native == java,
     }

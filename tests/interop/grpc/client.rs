@@ -88,13 +88,23 @@ impl ClientProcess {
             reader_pending.lock().unwrap().clear();
         });
         let endpoint = deployment.endpoint();
-        ClientProcess { language, endpoint, input: Mutex::new(input), next_request_id: AtomicU32::new(0), pending, _process: process }
+        ClientProcess {
+            language,
+            endpoint,
+            input: Mutex::new(input),
+            next_request_id: AtomicU32::new(0),
+            pending,
+            _process: process,
+        }
     }
 
     fn execute(&self, verb: &str, args: &Arguments) -> Result<CommandResult, String> {
         let request_id = self.next_request_id.fetch_add(1, Ordering::Relaxed).to_string();
         let (messages, outcome) = (mpsc::channel(), mpsc::channel());
-        self.pending.lock().unwrap().insert(request_id.clone(), PendingRequest { messages: messages.0, outcome: outcome.0 });
+        self.pending
+            .lock()
+            .unwrap()
+            .insert(request_id.clone(), PendingRequest { messages: messages.0, outcome: outcome.0 });
         let args: Vec<String> = args.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let line = format!("{request_id}\t{verb}\t{}\n", args.join("\t"));
         self.input.lock().unwrap().write_all(line.as_bytes()).expect("the program runs");
@@ -113,7 +123,8 @@ impl ClientProcess {
         };
         // Libraries give a start a few seconds, which a loaded machine may not keep.
         let started = start().or_else(retry).or_else(retry);
-        let CommandResult { request_id, messages, .. } = started.unwrap_or_else(|error| panic!("start of {kind}: {error}"));
+        let CommandResult { request_id, messages, .. } =
+            started.unwrap_or_else(|error| panic!("start of {kind}: {error}"));
         Client { program: self, request_id, topic: topic.to_owned(), messages }
     }
 }
@@ -121,7 +132,8 @@ impl ClientProcess {
 /// Libraries print too; such lines have no number that anybody waits for.
 fn deliver(line: &str, pending: &HashMap<String, PendingRequest>) {
     let mut parts = line.split('\t');
-    let (Some(pending), Some(kind)) = (parts.next().and_then(|request_id| pending.get(request_id)), parts.next()) else {
+    let (Some(pending), Some(kind)) = (parts.next().and_then(|request_id| pending.get(request_id)), parts.next())
+    else {
         return;
     };
     let pairs = parts.filter_map(|word| word.split_once('='));
@@ -166,7 +178,12 @@ impl Client<'_> {
     pub fn receive(&self, count: usize, invisible: &str) -> Vec<Fields> {
         let (mut received, started_at) = (Vec::new(), Instant::now());
         while received.len() < count {
-            assert!(started_at.elapsed() < DEADLINE, "{} of {count} messages: {:.2000}", received.len(), format!("{received:?}"));
+            assert!(
+                started_at.elapsed() < DEADLINE,
+                "{} of {count} messages: {:.2000}",
+                received.len(),
+                format!("{received:?}")
+            );
             received.extend(self.run("receive", &[("invisible", invisible)]).messages.try_iter());
         }
         received

@@ -61,7 +61,8 @@ impl Deployment {
         let dir = tempfile::tempdir().unwrap();
         let cluster_dir = dir.path().join("cluster");
         fs::create_dir(&cluster_dir).unwrap();
-        let mut brokers = ["broker-a", "broker-b"].map(|name| Broker::replica(name, 0, BROKER_CONFIG, &cluster_dir)).to_vec();
+        let mut brokers =
+            ["broker-a", "broker-b"].map(|name| Broker::replica(name, 0, BROKER_CONFIG, &cluster_dir)).to_vec();
         let cluster = match layout {
             Layout::Colocated => Server::native(&cluster_dir, brokers[1..].to_vec(), None),
             Layout::StandaloneWithNative => Server::native(&cluster_dir, brokers.clone(), None),

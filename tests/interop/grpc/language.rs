@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use crate::run::jvm;
-use crate::toolchain::{build_cached, build_cached_by_file, lock_maven, is_installed};
+use crate::toolchain::{build_cached, build_cached_by_file, is_installed, lock_maven};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
@@ -57,7 +57,8 @@ fn java() -> Command {
 }
 
 fn go() -> Command {
-    let build = build_cached("grpc/go", |source, build| command("go build -buildvcs=false -o", source, build.join("client")));
+    let build =
+        build_cached("grpc/go", |source, build| command("go build -buildvcs=false -o", source, build.join("client")));
     Command::new(build.join("client"))
 }
 

@@ -10,7 +10,7 @@
 mod client;
 pub mod deployment;
 mod language;
-mod moving;
+mod proxy_failover;
 mod restart;
 mod scenarios;
 

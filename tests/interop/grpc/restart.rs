@@ -7,7 +7,7 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::client::{Client, DEADLINE, LONG_INVISIBLE_SECS, ClientProcess};
+use super::client::{Client, ClientProcess, DEADLINE, LONG_INVISIBLE_SECS};
 use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language;
 use super::scenarios::{ALL_EXCEPT_RUST, ScenarioContext};
@@ -69,7 +69,8 @@ pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
 fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
     let producer = context.multi_broker_producer("NORMAL");
     // Java's broker keeps what was on its way to a push consumer for the group's consumeTimeoutMinute.
-    let uses_push_consumer = context.program.language != Language::Rust && context.deployment.layout != Layout::StandaloneWithJava;
+    let uses_push_consumer =
+        context.program.language != Language::Rust && context.deployment.layout != Layout::StandaloneWithJava;
     let push = uses_push_consumer.then(|| context.consumer("push", "push", &[]));
     let (simple, holder) = (context.consumer("simple", "simple", &[]), context.consumer("simple", "holder", &[]));
     producer.send("held", &[]);

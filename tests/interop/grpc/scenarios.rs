@@ -7,7 +7,7 @@ use mqcontainer::protocol::body::group::{
     CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, GroupRetryPolicyType, SubscriptionGroupConfig,
 };
 
-use super::client::{Client, LONG_INVISIBLE_SECS, Fields, ClientProcess, Arguments};
+use super::client::{Arguments, Client, ClientProcess, Fields, LONG_INVISIBLE_SECS};
 use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language::{self, Go, Java, Node, Python};
 
@@ -25,7 +25,7 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
     ("delay", ALL, delay),
     ("transactions", ALL, transactions),
     ("redelivery", ALL, redelivery),
-    ("moving", ALL, super::moving::fail_over_to_another_proxy),
+    ("moving", ALL, super::proxy_failover::fail_over_to_another_proxy),
     ("compressed", ALL, compressed),
     ("recall", ALL_EXCEPT_RUST, recall),
     ("change", ALL_EXCEPT_RUST, change_invisible_time),
@@ -158,7 +158,8 @@ fn ordered_group() -> SubscriptionGroupConfig {
 }
 
 fn order(context: &ScenarioContext) {
-    let (producer, consumer) = (context.multi_broker_producer("FIFO"), context.consumer_in_group("simple", ordered_group()));
+    let (producer, consumer) =
+        (context.multi_broker_producer("FIFO"), context.consumer_in_group("simple", ordered_group()));
     let (groups, steps) = (["ann", "bob", "eve"], ["1", "2", "3", "4"]);
     for step in steps {
         for group in groups {
@@ -253,7 +254,8 @@ fn retries(context: &ScenarioContext) {
 }
 
 fn ordered_retries(context: &ScenarioContext) {
-    let (producer, consumer) = (context.producer("FIFO"), context.consumer_in_group("push", with_fast_retries(context, ordered_group())));
+    let (producer, consumer) =
+        (context.producer("FIFO"), context.consumer_in_group("push", with_fast_retries(context, ordered_group())));
     for body in ["first", "fail", "last"] {
         producer.send(body, &[("order", "one")]);
     }
@@ -279,7 +281,8 @@ fn ordered_retries(context: &ScenarioContext) {
 /// Java's broker would not know a receipt again after a renewal, so it is asked for the group's whole time at once.
 fn consume_timeout(context: &ScenarioContext) {
     let producer = context.producer("NORMAL");
-    let consumer = context.consumer_in_group("push", SubscriptionGroupConfig { consume_timeout_minute: 7, ..Default::default() });
+    let consumer =
+        context.consumer_in_group("push", SubscriptionGroupConfig { consume_timeout_minute: 7, ..Default::default() });
     producer.send("m", &[]);
     consumer.await_callbacks(1);
     let checkpoint = context.deployment.timer_with(&[&context.name, "\"it\":"]);

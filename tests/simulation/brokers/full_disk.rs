@@ -11,8 +11,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::store::{ReadMode, ScanLimit};
 
-use crate::brokers::timers::broker::{START_MILLIS, Broker, TOPIC};
-use crate::disk::{SimRng, Crash};
+use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
+use crate::disk::{Crash, SimRng};
 
 /// 64 commit log files.
 const DISK_BYTES: usize = 2 << 20;
@@ -205,7 +205,9 @@ fn run(seed: u64) {
 fn pending_work_survives_a_nearly_full_disk() {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse::<u64>().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1).for_each(run);
+    env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1)
+        .for_each(run);
 }
 
 /// The broker crashes several times between copying delayed messages forward and saving their offsets.

@@ -8,9 +8,9 @@ use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
 use mqcontainer::protocol::ids::{Millis, QueueId};
 use mqcontainer::protocol::message_id;
 
-use crate::brokers::invariants::answered::PendingRequests;
-use crate::brokers::invariants::counted::MaxOffsets;
-use crate::brokers::invariants::numbered::AssignedOffsets;
+use crate::brokers::invariants::offset_continuity::MaxOffsets;
+use crate::brokers::invariants::single_response::PendingRequests;
+use crate::brokers::invariants::unique_offsets::AssignedOffsets;
 use crate::brokers::member::DELAY_LEVEL_MILLIS;
 use crate::disk::SimRng;
 
@@ -121,7 +121,12 @@ impl Load {
     }
 
     /// An answer; where the message lies and ends when the producer was told that it is safe.
-    pub fn on_response(&mut self, at: i64, request: u64, response: &Command) -> Result<Option<AcknowledgedMessage>, String> {
+    pub fn on_response(
+        &mut self,
+        at: i64,
+        request: u64,
+        response: &Command,
+    ) -> Result<Option<AcknowledgedMessage>, String> {
         self.pending.on_response(request)?;
         let (body, level) = self.sent.remove(&request).unwrap_or_default();
         let Ok(header) = SendResponse::decode(&response.ext) else { return Ok(None) };

@@ -18,14 +18,14 @@ use mqcontainer::remoting::ConnectionId;
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::Follower;
-use mqcontainer::replication::leading::Traffic;
+use mqcontainer::replication::leader_task::Traffic;
 use mqcontainer::replication::progress::{Replica, Session, SessionId};
 use mqcontainer::replication::sender::{LogState, Sender};
 use mqcontainer::store::Progress;
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::network::LinkId;
-use crate::brokers::surroundings::TurnEffects;
+use crate::brokers::turn_effects::TurnEffects;
 use crate::disk::SimDisk;
 
 /// Small files, so that a run crosses several.
@@ -246,7 +246,9 @@ impl RunningBroker {
     pub fn advance_handshake(&mut self) -> HandshakeStep {
         match self.handshake.take() {
             None => HandshakeStep::Replicate,
-            Some(Handshake::Truncate { to, refused, epochs }) if self.log.end > to && self.log.rejected_frames == refused => {
+            Some(Handshake::Truncate { to, refused, epochs })
+                if self.log.end > to && self.log.rejected_frames == refused =>
+            {
                 self.handshake = Some(Handshake::Truncate { to, refused, epochs });
                 HandshakeStep::Wait
             }
@@ -255,7 +257,9 @@ impl RunningBroker {
                 self.handshake = Some(Handshake::AdoptEpochs(epochs.clone()));
                 HandshakeStep::AdoptEpochs(epochs)
             }
-            Some(Handshake::AdoptEpochs(epochs)) if self.log.epochs_saved && *self.log.epochs == epochs => HandshakeStep::Replicate,
+            Some(Handshake::AdoptEpochs(epochs)) if self.log.epochs_saved && *self.log.epochs == epochs => {
+                HandshakeStep::Replicate
+            }
             pending => {
                 self.handshake = pending;
                 HandshakeStep::Wait
@@ -274,7 +278,9 @@ impl RunningBroker {
         let begins_late = at.0 > 0 && self.machine.store.written().0 == 0;
         let received = LinkEvent::Received { epoch, at, bytes: bytes.clone(), term: None };
         match self.bug {
-            Some(Bug::RejectUnusualProperties) if bytes.windows(8).any(|window| window == b"__CRC32#") => self.refused_frames += 1,
+            Some(Bug::RejectUnusualProperties) if bytes.windows(8).any(|window| window == b"__CRC32#") => {
+                self.refused_frames += 1
+            }
             // Past the function that decides what a link may do to the log.
             Some(Bug::SkipQueueEndsQuery) if begins_late => {
                 if self.machine.store.append_raw(at, bytes, now.wall).is_ok() {
@@ -301,7 +307,8 @@ impl RunningBroker {
         let session = SessionId(link.0);
         let incoming = if is_first {
             let replica = Replica::Broker(counted_as);
-            let session_info = Session { replica, remote: None, since: now.steady, start_offset: end, acknowledged: end, term: None };
+            let session_info =
+                Session { replica, remote: None, since: now.steady, start_offset: end, acknowledged: end, term: None };
             LinkEvent::Opened { session, info: session_info, traffic: Arc::new(Traffic::default()) }
         } else {
             LinkEvent::Reported { session, end }

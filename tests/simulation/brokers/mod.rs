@@ -32,6 +32,6 @@ mod member;
 mod network;
 mod pops;
 mod seeds;
-mod surroundings;
 mod timers;
+mod turn_effects;
 mod world;

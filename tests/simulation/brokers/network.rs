@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mqcontainer::protocol::ha::{TransferHeader, Report, Welcome};
+use mqcontainer::protocol::ha::{Report, TransferHeader, Welcome};
 
 /// One connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

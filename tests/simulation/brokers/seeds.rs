@@ -1,7 +1,7 @@
 //! Ranges of seeds, seeds that once failed, and planted bugs.
 
 use crate::brokers::bugs::Bug;
-use crate::brokers::world::{self, StartupMode, Coverage};
+use crate::brokers::world::{self, Coverage, StartupMode};
 
 /// Seeds of an ordinary run.
 const SEEDS: u64 = 300;
@@ -13,7 +13,8 @@ const VIOLATIONS_MAX: usize = 20;
 const BUG_SEEDS: u64 = 100;
 
 /// What does harm in few worlds is looked for from the first of them on.
-const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipTruncation, 591), (Bug::CountFromZero, 342)];
+const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] =
+    [(Bug::CountLinks, 140), (Bug::SkipTruncation, 591), (Bug::CountFromZero, 342)];
 
 /// Seeds that once failed, each for a mistake that is mended: 3, a leader that had lost everything and a follower without an
 /// epoch in common with it; 28, bytes of a failed sync that a restarted broker took for safe; 176, a check that looked at what

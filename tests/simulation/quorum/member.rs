@@ -12,7 +12,7 @@ use mqcontainer::quorum::epoch_log::EpochLog;
 use mqcontainer::quorum::{self, Effect, LogExtent, ReplicatedLog};
 use mqcontainer::raft::{self, Event, HardState, Raft};
 use mqcontainer::replication::epochs::{EpochSeed, Epochs};
-use mqcontainer::store::{Append, CommitOffsetSource, NewMessage, Options, ReadMode, Progress, Store};
+use mqcontainer::store::{Append, CommitOffsetSource, NewMessage, Options, Progress, ReadMode, Store};
 
 use crate::support;
 
@@ -52,7 +52,8 @@ impl Member {
         };
         let epochs = std::fs::read_to_string(root.join("epochs"))
             .map_or_else(|_| Epochs::default(), |text| Epochs::from_file(&text).unwrap());
-        let raft = Raft::new(raft::Options::default(), member_id, hard_state, store.committed(), now.steady, id as u64 + 7);
+        let raft =
+            Raft::new(raft::Options::default(), member_id, hard_state, store.committed(), now.steady, id as u64 + 7);
         let mut log = ReplicatedLog::new(EpochLog::new(epochs, EpochSeed::default()));
         log.member = Some(quorum::Member::new(raft, member_id, "sum", now.steady));
         let mut member = Member {
@@ -173,7 +174,11 @@ impl Member {
         let (own_end, leader_end) = (self.store.written(), leader.store.written());
         if self.log.epoch_log.epochs() != leader.log.epoch_log.epochs() {
             let (epochs, leader_epochs) = (self.log.epoch_log.epochs(), leader.log.epoch_log.epochs());
-            let common_end = if own_end.0 == 0 { Some(own_end) } else { epochs.consistent_point_with_elected(own_end, leader_epochs, leader_end) };
+            let common_end = if own_end.0 == 0 {
+                Some(own_end)
+            } else {
+                epochs.consistent_point_with_elected(own_end, leader_epochs, leader_end)
+            };
             let common_end = common_end.expect("members of one group have something in common");
             if common_end < own_end {
                 // A job does it; the next step looks again.
@@ -184,7 +189,8 @@ impl Member {
             self.handle_event(Event::Following { term, end: leader_end });
             leader.handle_event(Event::LinkOpened { member: self.id, term });
         }
-        if let Some(bytes) = leader.store.view().log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap() {
+        if let Some(bytes) = leader.store.view().log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap()
+        {
             self.store.append_raw(own_end, bytes, self.now.wall).unwrap();
         }
         let end = self.store.written();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer::raft::{SuspectedLogLoss, HardState, MemberId, Options, Raft};
+use mqcontainer::raft::{HardState, MemberId, Options, Raft, SuspectedLogLoss};
 
 use crate::raft::log::Log;
 use crate::raft::network::StreamId;
@@ -77,7 +77,10 @@ impl Machine {
 
     /// What a leader may believe that it has: what it said before it came back, until it has said something else.
     pub fn log_reported_to(&self, leader: usize) -> &Log {
-        let before = self.lost_log.as_ref().filter(|(log, informed_leaders)| !informed_leaders.contains(&leader) && log.end() > self.log.end());
+        let before = self
+            .lost_log
+            .as_ref()
+            .filter(|(log, informed_leaders)| !informed_leaders.contains(&leader) && log.end() > self.log.end());
         before.map_or(&self.log, |(log, _)| log)
     }
 

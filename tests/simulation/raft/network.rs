@@ -60,7 +60,16 @@ impl Network {
         let late_permille = [0, 20, 150][rng.below(3)];
         let stall_permille = [0, 10, 60][rng.below(3)];
         let (streams, cut) = Default::default();
-        Network { rng, lost_permille, duplicated_permille, late_permille, stall_permille, streams, cut, next_stream_id: 0 }
+        Network {
+            rng,
+            lost_permille,
+            duplicated_permille,
+            late_permille,
+            stall_permille,
+            streams,
+            cut,
+            next_stream_id: 0,
+        }
     }
 
     pub fn cut(&mut self, from: usize, to: usize) {
@@ -107,7 +116,13 @@ impl Network {
         (0..count).map(|_| self.delay()).collect()
     }
 
-    pub fn open(&mut self, follower: usize, (leader, leader_incarnation): (usize, u64), term: i32, now: i64) -> StreamId {
+    pub fn open(
+        &mut self,
+        follower: usize,
+        (leader, leader_incarnation): (usize, u64),
+        term: i32,
+        now: i64,
+    ) -> StreamId {
         let id = StreamId(self.next_stream_id);
         self.next_stream_id += 1;
         self.streams.insert(id, Stream { follower, leader, term, leader_incarnation, last_arrival: [now; 2] });

@@ -334,7 +334,8 @@ impl Pair {
             Step::Restart(member) => {
                 let native_member = &mut self.native.members[*member];
                 let committed = native_member.raft.committed().0;
-                (native_member.raft, native_member.following) = (new_incarnation(*member, &native_member.disk, committed, native_member.now), None);
+                (native_member.raft, native_member.following) =
+                    (new_incarnation(*member, &native_member.disk, committed, native_member.now), None);
                 self.oracle.nodes[*member] = node(*member, self.oracle.stores[*member].clone());
             }
         }
@@ -359,7 +360,8 @@ fn random_step(rng: &mut Chance, count: usize) -> Step {
 fn run(seed: u64) -> (i32, u64) {
     let mut rng = Chance::new(seed);
     let count = [1, 2, 3, 3, 5, 5][rng.below(6)];
-    let mut pair = Pair { native: NativeCluster::new(count), oracle: OracleCluster::new(count), partition: (0..count).collect() };
+    let mut pair =
+        Pair { native: NativeCluster::new(count), oracle: OracleCluster::new(count), partition: (0..count).collect() };
     let mut steps = Vec::new();
     for _ in 0..60 {
         let step = random_step(&mut rng, count);

@@ -186,7 +186,10 @@ fn vote_is_sent_only_after_it_is_persisted() {
     };
     let hard_state = HardState { term: Term(3), voted_for: Some(MemberId(1)), ..node.disk.clone() };
     let first = turn(&mut node, Some(Event::Message { from: MemberId(1), message }));
-    assert_eq!(first, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
+    assert_eq!(
+        first,
+        [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]
+    );
     assert_eq!(turn(&mut node, Some(Event::SaveFailed { reason: "full".to_owned() })), []);
     node.now = node.raft.next_deadline();
     assert_eq!(turn(&mut node, None), [Action::Save { hard_state: hard_state.clone() }]);
@@ -204,7 +207,10 @@ fn follower_replicates_only_after_persisting_the_term() {
     let mut actions = Vec::new();
     node.raft.handle(node.now, Event::Message { from: MemberId(1), message }, node.log, &mut actions);
     let hard_state = HardState { term: Term(3), ..node.disk.clone() };
-    assert_eq!(actions, [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
+    assert_eq!(
+        actions,
+        [Action::Follow { term: Term(3), leader: None }, Action::Save { hard_state: hard_state.clone() }]
+    );
     actions.clear();
     node.raft.handle(node.now, Event::Saved { hard_state }, node.log, &mut actions);
     assert_eq!(actions[0], Action::Follow { term: Term(3), leader: Some(MemberId(1)) });
@@ -223,7 +229,10 @@ fn voter_stops_following_before_it_grants_a_vote() {
     let mut actions = Vec::new();
     node.raft.handle(node.now, Event::Message { from: MemberId(2), message }, node.log, &mut actions);
     let hard_state = HardState { term: Term(4), voted_for: Some(MemberId(2)), ..node.disk.clone() };
-    assert_eq!(actions, [Action::Follow { term: Term(4), leader: None }, Action::Save { hard_state: hard_state.clone() }]);
+    assert_eq!(
+        actions,
+        [Action::Follow { term: Term(4), leader: None }, Action::Save { hard_state: hard_state.clone() }]
+    );
     actions.clear();
     node.raft.handle(node.now, Event::Saved { hard_state }, node.log, &mut actions);
     let message = Message::VoteAnswer { term: Term(4), granted: true };

@@ -6,8 +6,8 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::store::{Event, KeyQuery};
 
-use crate::disk::{SimRng, Crash};
-use crate::store::copies::bytes_at;
+use crate::disk::{Crash, SimRng};
+use crate::store::replication::bytes_at;
 use crate::store::seeds;
 use crate::store::world::{StoredMessage, World, random_batches};
 
@@ -275,7 +275,10 @@ impl Pair {
         let mut at = first.max(self.leader.view().log_range().0);
         while at < end {
             let replica_bytes = bytes_at(&self.follower, at, usize::try_from(end - at).unwrap()).unwrap();
-            assert!(bytes_at(&self.leader, at, replica_bytes.len()).unwrap() == replica_bytes, "the copy differs behind {at}");
+            assert!(
+                bytes_at(&self.leader, at, replica_bytes.len()).unwrap() == replica_bytes,
+                "the copy differs behind {at}"
+            );
             at = at + replica_bytes.len() as i64;
         }
         self.follower.model = readable_records(&self.history, first.0, end.0);

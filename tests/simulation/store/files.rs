@@ -6,7 +6,7 @@ use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer::store::{AppendError, Error, TopicError};
 
 use crate::disk::Crash;
-use crate::store::world::{QUEUE_FILE_BYTES, LOG_FILE_BYTES, World, message, path};
+use crate::store::world::{LOG_FILE_BYTES, QUEUE_FILE_BYTES, World, message, path};
 
 fn read_i64(bytes: &[u8], at: usize) -> i64 {
     i64::from_be_bytes(*bytes[at..].first_chunk().unwrap())
@@ -68,7 +68,11 @@ fn a_queue_that_does_not_begin_at_zero_is_filled_with_blanks_and_survives() {
     world.trim_model_to_log();
     world.check();
     world.run_until_idle();
-    let first = world.model.iter().find(|message| message.queue == 0 && message.physical_offset >= LOG_FILE_BYTES as i64).unwrap();
+    let first = world
+        .model
+        .iter()
+        .find(|message| message.queue == 0 && message.physical_offset >= LOG_FILE_BYTES as i64)
+        .unwrap();
     let file = world.disk.content(&path("consumequeue/t/0/00000000000000000000")).unwrap();
     assert!(first.queue_offset > 0);
     for index in 0..usize::try_from(first.queue_offset).unwrap() {
@@ -145,7 +149,10 @@ fn stale_index_entries_are_discarded_after_a_crash() {
     world.run_until_idle();
     let items = |world: &World| -> Vec<i32> {
         let files = world.disk.list(&path("index")).unwrap();
-        files.iter().map(|file| read_i32(&world.disk.content(&path(&format!("index/{}", file.name))).unwrap(), 36)).collect()
+        files
+            .iter()
+            .map(|file| read_i32(&world.disk.content(&path(&format!("index/{}", file.name))).unwrap(), 36))
+            .collect()
     };
     let before = items(&world);
     world.crash(Crash::Process);
@@ -337,9 +344,16 @@ fn unmounted_log_fails_startup_and_opens_intact_when_remounted() {
         let log = world.disk.snapshot(&path("commitlog"));
         world.disk.mount(&path("commitlog"), Vec::new());
         // Queues and checkpoint each know of it, and nothing is made of its folder.
-        world.disk.paths().iter().filter(|file| file.starts_with(path(lost))).for_each(|file| world.disk.delete_durably(file));
+        world
+            .disk
+            .paths()
+            .iter()
+            .filter(|file| file.starts_with(path(lost)))
+            .for_each(|file| world.disk.delete_durably(file));
         let before = world.disk.paths();
-        let Err(Error::MissingCommitLog { log: reported_path, .. }) = world.try_open() else { panic!("it is missed without {lost}") };
+        let Err(Error::MissingCommitLog { log: reported_path, .. }) = world.try_open() else {
+            panic!("it is missed without {lost}")
+        };
         assert_eq!((reported_path, world.disk.paths()), (path("commitlog"), before));
         assert!(!world.disk.exists(&path("commitlog")));
         world.disk.mount(&path("commitlog"), log);

@@ -2,16 +2,16 @@
 //!
 //! `STORE_SEED=n cargo test --test simulation store::seeds` repeats one seed; `STORE_SEEDS=n` runs so many.
 
-mod aside;
-mod cleaning;
-mod copies;
 mod copy_seeds;
-mod damage;
-mod deleting;
-mod doubts;
-mod ends;
+mod corruption;
+mod end_offsets;
 mod faults;
 mod files;
+mod log_loss;
+mod quarantine;
 mod reading;
+mod replication;
+mod retention;
 mod seeds;
+mod topic_deletion;
 mod world;

@@ -3,7 +3,7 @@
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::headers::offset::Boundary;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{GetStatus, KeyQuery, ReadMode, ReadResult, ReadRequest};
+use mqcontainer::store::{GetStatus, KeyQuery, ReadMode, ReadRequest, ReadResult};
 
 use crate::store::world::{World, message};
 
@@ -92,7 +92,11 @@ fn a_record_is_found_where_it_starts_and_nowhere_else() {
         assert_eq!(i64::try_from(record.len()).unwrap(), message.end - message.physical_offset);
     }
     for invalid_offset in [-1, 1, 4, world.model[3].physical_offset + 8, world.model[9].end, i64::MAX] {
-        assert_eq!(view.record_at(PhysicalOffset(invalid_offset), ReadMode::Blocking).unwrap(), None, "{invalid_offset}");
+        assert_eq!(
+            view.record_at(PhysicalOffset(invalid_offset), ReadMode::Blocking).unwrap(),
+            None,
+            "{invalid_offset}"
+        );
     }
 }
 
@@ -109,7 +113,11 @@ fn offset_lookup_by_time_matches_java() {
     for (time, lower, upper) in
         [(-1, 0, 0), (0, 0, 1), (1, 2, 1), (1_000, 2, 3), (2_500, 6, 5), (4_000, 8, 9), (4_001, 10, 9)]
     {
-        assert_eq!((offset_at(&world, time, Boundary::Lower), offset_at(&world, time, Boundary::Upper)), (lower, upper), "{time}");
+        assert_eq!(
+            (offset_at(&world, time, Boundary::Lower), offset_at(&world, time, Boundary::Upper)),
+            (lower, upper),
+            "{time}"
+        );
     }
 }
 

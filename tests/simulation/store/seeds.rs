@@ -2,7 +2,7 @@
 
 use mqcontainer::config::FlushDiskType;
 
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 use crate::store::world::{World, random_batches};
 
 /// Seeds of an ordinary run.

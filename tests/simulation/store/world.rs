@@ -12,11 +12,11 @@ use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::store::{
-    Append, AppendError, Appended, Arrival, Error, Event, GetStatus, Job, KeyQuery, NewMessage, Options, ReadMode,
-    Progress, ReadRequest, Store, View,
+    Append, AppendError, Appended, Arrival, Error, Event, GetStatus, Job, KeyQuery, NewMessage, Options, Progress,
+    ReadMode, ReadRequest, Store, View,
 };
 
-use crate::disk::{SimRng, Crash, SimDisk};
+use crate::disk::{Crash, SimDisk, SimRng};
 
 pub const LOG_FILE_BYTES: u64 = 8192;
 pub const QUEUE_FILE_BYTES: u64 = 20 * 16;

@@ -9,7 +9,7 @@ use crate::protocol::body::consume_queue::{ConsumeQueueData, ConsumeQueueUnits};
 use crate::protocol::command::Command;
 use crate::protocol::headers::stats_admin::ConsumeQueueRequest;
 use crate::protocol::ids::{QueueId, QueueOffset};
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 use super::stats::StatsQuery;
 use crate::broker::engine::request::ok_json;
@@ -36,7 +36,8 @@ pub(crate) fn consume_queue(
 ) -> Result<Query, Error> {
     let header = ConsumeQueueRequest::decode(&command.ext)?;
     let (topic, queue) = (header.topic, header.queue_id);
-    let queue_count = catalogue.topics.get(topic).map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
+    let queue_count =
+        catalogue.topics.get(topic).map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
     if !queue_count.is_some_and(|queues| (0..queues).contains(&queue.0)) {
         return Err(Error::Failed { reason: format!("{queue}@{topic} is not exist!") });
     }

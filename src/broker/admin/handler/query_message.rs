@@ -16,7 +16,7 @@ use crate::protocol::headers::offset::{
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
-use crate::store::{KeyQuery, ReadMode, ReadError, View};
+use crate::store::{KeyQuery, ReadError, ReadMode, View};
 
 /// Messages a query for a unique key returns at most (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;

@@ -64,7 +64,8 @@ fn put_counts(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     table.put("putTps", format_rates(stats.rates(now, |totals: &Totals| totals.put)));
     table.put("getFoundTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found)));
     table.put("getMissTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_missed)));
-    table.put("getTotalTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)));
+    table
+        .put("getTotalTps", format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)));
     table.put("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
     table.put("putMessageTimesTotal", stats.put.total());
     table.put("putMessageFailedTimes", stats.put_failed);

@@ -25,7 +25,7 @@ use crate::protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRe
 use crate::protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
-use crate::store::{ReadMode, ReadError, View};
+use crate::store::{ReadError, ReadMode, View};
 
 use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
@@ -107,7 +107,12 @@ fn fill_last_timestamps(view: &View, stats: &mut ConsumeStats, read_mode: ReadMo
     Ok(())
 }
 
-fn store_time_at(view: &View, queue: &MessageQueue, offset: i64, read_mode: ReadMode) -> Result<Option<i64>, ReadError> {
+fn store_time_at(
+    view: &View,
+    queue: &MessageQueue,
+    offset: i64,
+    read_mode: ReadMode,
+) -> Result<Option<i64>, ReadError> {
     if offset < 0 {
         return Ok(None);
     }
@@ -150,7 +155,9 @@ pub(crate) fn topic_stats(
     let (_, config) = catalogue.topic(topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
-        offset_table: (0..queues).map(|queue_id| (queue(turn, topic, queue_id), range(turn, topic, queue_id))).collect(),
+        offset_table: (0..queues)
+            .map(|queue_id| (queue(turn, topic, queue_id), range(turn, topic, queue_id)))
+            .collect(),
         topic_put_tps: tps_per_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
     Ok(Query::Stats(StatsQuery::Topic(body)))

@@ -138,7 +138,8 @@ impl Core {
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {
-                Some(offset) => actions.push(Action::Reply { to: pull.to, response: offset_reset_response(&self.turn, &pull, offset) }),
+                Some(offset) => actions
+                    .push(Action::Reply { to: pull.to, response: offset_reset_response(&self.turn, &pull, offset) }),
                 None => read_again(vec![pull], actions),
             }
         }

@@ -31,7 +31,12 @@ pub(crate) fn lock_queues(
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
     let lock_request: LockRequest = decode_body(command)?;
-    let granted = clients.locks.lock(turn.time.steady, &lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
+    let granted = clients.locks.lock(
+        turn.time.steady,
+        &lock_request.consumer_group,
+        &lock_request.client_id,
+        &lock_request.mq_set,
+    );
     let quorum = turn.config.replication.total as usize / 2 + 1;
     if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
@@ -103,7 +108,12 @@ fn unlock_everywhere(
     actions: &mut Vec<Action>,
 ) {
     clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
-    call_members(leadership.other_members(turn), &peer_request(request::UNLOCK_BATCH_MQ, lock_request), &AfterCall::Ignore, actions);
+    call_members(
+        leadership.other_members(turn),
+        &peer_request(request::UNLOCK_BATCH_MQ, lock_request),
+        &AfterCall::Ignore,
+        actions,
+    );
 }
 
 /// The client's request as one broker of the group passes it on to another.

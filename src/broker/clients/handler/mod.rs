@@ -112,7 +112,11 @@ pub(crate) fn check_client_config(
     command: &Command,
 ) -> Result<Command, Error> {
     let CheckClientRequest { subscription_data: subscription, .. } = decode_body(command)?;
-    consumption.filters.find(turn.config.requests.property_filter, &subscription.expression_type, &subscription.sub_string)?;
+    consumption.filters.find(
+        turn.config.requests.property_filter,
+        &subscription.expression_type,
+        &subscription.sub_string,
+    )?;
     Ok(ok())
 }
 
@@ -128,7 +132,12 @@ pub(crate) fn consumer_list(clients: &Clients, command: &Command) -> Result<Comm
 }
 
 /// Tells members that their group changed (40), unless it is switched off for the broker or the group.
-pub(in crate::broker) fn notify_consumer_ids_changed(catalogue: &Catalogue, turn: &Turn, changed: &ChangedGroups, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn notify_consumer_ids_changed(
+    catalogue: &Catalogue,
+    turn: &Turn,
+    changed: &ChangedGroups,
+    actions: &mut Vec<Action>,
+) {
     if !turn.config.requests.notify_consumer_ids_changed {
         return;
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::protocol::ids::{BrokerId, Moment};
-use crate::quorum::saving::SaveTracker;
+use crate::quorum::save_tracker::SaveTracker;
 
 /// The line for a copy that does not count.
 const RESYNC_MARKER: &str = "*";

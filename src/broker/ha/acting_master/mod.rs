@@ -65,8 +65,14 @@ pub struct GroupState {
 
 impl GroupState {
     /// Of a broker that has just started; a master with the slaves that it had, and those it waits for.
-    pub(crate) fn new(config: &crate::config::Broker, (known, awaited): (&SlavesFile, Option<&SlavesFile>)) -> GroupState {
-        let awaited = AwaitedSlaves { slaves: awaited.cloned().unwrap_or_default(), without_member_group: !has_pre_online_phase(config) };
+    pub(crate) fn new(
+        config: &crate::config::Broker,
+        (known, awaited): (&SlavesFile, Option<&SlavesFile>),
+    ) -> GroupState {
+        let awaited = AwaitedSlaves {
+            slaves: awaited.cloned().unwrap_or_default(),
+            without_member_group: !has_pre_online_phase(config),
+        };
         let starts_pre_online = has_pre_online_phase(config) || awaited.slaves != SlavesFile::default();
         let pre_online = starts_pre_online.then(|| PreOnline::new(config.identity.id, awaited));
         GroupState { pre_online, slaves: KnownSlaves::new(known.clone()), ..GroupState::default() }

@@ -116,7 +116,10 @@ fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
     let (writes, reads) = ([10, 37, 310, 320, 323, 324, 325, 370], [11, 361]);
     let pops = [200_050, 200_051, 200_052, 200_053, 200_054, 200_055, 200_070, 200_071, 200_151];
     assert_eq!(rejected_codes(slave, "this broker is a slave"), all(&[&writes, &reads, &pops]));
-    assert_eq!(rejected_codes(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"), all(&[&writes, &pops]));
+    assert_eq!(
+        rejected_codes(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"),
+        all(&[&writes, &pops])
+    );
     assert_eq!(rejected_codes(slave, "Can't modify topic or subscription group"), tables);
     assert_eq!(rejected_codes(slave, "Can not reset offset in slave broker"), [222, 314]);
     let pre_online_reason = "this broker joins its group";
@@ -223,7 +226,10 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     );
     assert_eq!(take_actions(&mut bench), ["990103 of 10.0.0.1:10911"]);
     let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
-    bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: PreOnlineQuery::StepBack }, response: Ok(unknown) });
+    bench.event(Event::CallCompleted {
+        then: AfterCall::PreOnline { request: PreOnlineQuery::StepBack },
+        response: Ok(unknown),
+    });
     assert_eq!(take_actions(&mut bench), ["45 of 10.0.0.1:10911"]);
     respond(&mut bench, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
     assert_eq!(take_actions(&mut bench), ["43 of 10.0.0.1:10911"]);
@@ -257,7 +263,12 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     bench.jobs_run = true;
     bench.pass(0);
     assert!(
-        bench.machine.core.ha.catch_up_status(&bench.machine.core.turn).is_some_and(|copying| !copying.is_catching_up())
+        bench
+            .machine
+            .core
+            .ha
+            .catch_up_status(&bench.machine.core.turn)
+            .is_some_and(|copying| !copying.is_catching_up())
     );
 }
 
@@ -275,7 +286,10 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         let body = slave.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
-        bench.event(Event::CallCompleted { then: AfterCall::PreOnline { request: PreOnlineQuery::Log }, response: Ok(response) });
+        bench.event(Event::CallCompleted {
+            then: AfterCall::PreOnline { request: PreOnlineQuery::Log },
+            response: Ok(response),
+        });
         assert_eq!(take_actions(&mut bench), expected);
         bench
     };
@@ -287,8 +301,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
     let rejects_followers_and_truncation = |bench: &Bench| {
-        !bench.machine.core.ha.accepts_followers(&bench.machine.core.turn)
-            && !may_truncate(&bench.machine.core.turn)
+        !bench.machine.core.ha.accepts_followers(&bench.machine.core.turn) && !may_truncate(&bench.machine.core.turn)
     };
     assert!(rejects_followers_and_truncation(&bench));
     let replicated = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
@@ -417,6 +430,7 @@ fn a_master_is_not_ready_while_another_replica_may_have_more_log() {
     check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
     let both = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(
-        &[&both[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]].concat(),
+        &[&both[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]]
+            .concat(),
     );
 }

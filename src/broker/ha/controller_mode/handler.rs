@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::replica::BrokerState;
 use super::sync_state_set::{LogEnds, SlaveLink};
-use super::{Effect, ReplicaCall, Replica, ReplicaFile, ALL_IN_SYNC_STATE_SET};
+use super::{ALL_IN_SYNC_STATE_SET, Effect, Replica, ReplicaCall, ReplicaFile};
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -95,7 +95,8 @@ impl Core {
         let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
 
         let (now, revisions, links) = (self.turn.time.steady, self.revisions(), self.slave_links(term));
-        let metadata_replicated = self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
+        let metadata_replicated =
+            self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
         let (view, log) = (&self.turn.view, &self.ha.log);
         let ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
         let facts = BrokerState {
@@ -114,7 +115,9 @@ impl Core {
 
         if let Some(replica) = self.ha.replica.as_ref().filter(|replica| replica.is_leading()) {
             let end = replica.replication_state().confirmed;
-            self.responses.slave_sync.set_eligible_slaves(replica.as_master().into_iter().flat_map(|master| master.set.electable()));
+            self.responses
+                .slave_sync
+                .set_eligible_slaves(replica.as_master().into_iter().flat_map(|master| master.set.electable()));
             if end > previously_confirmed {
                 actions.push(Action::Commit { end });
             }
@@ -172,7 +175,9 @@ impl Core {
             // Offsets travel beside the log, and may have come further.
             let (topics, view) = (&self.metadata.topics, &self.turn.view);
             let is_known = |topic: &str| topics.get(crate::protocol::lite::topic_of(topic)).is_some();
-            self.consumption.offsets.clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
+            self.consumption
+                .offsets
+                .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
             // A master that restarts may be elected again, with the offsets of its file.
             self.responses.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
             self.become_master(self.turn.time.wall, term, actions);
@@ -216,7 +221,12 @@ impl Leadership {
     }
 
     /// The master of this term says what consumers may see.
-    pub(in crate::broker) fn on_master_confirm_offset(&mut self, term: Term, end: PhysicalOffset, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn on_master_confirm_offset(
+        &mut self,
+        term: Term,
+        end: PhysicalOffset,
+        actions: &mut Vec<Action>,
+    ) {
         if let Some(replica) = self.replica.as_mut().filter(|replica| replica.is_following_in(term)) {
             replica.set_confirm_offset(end);
             actions.push(Action::Commit { end });

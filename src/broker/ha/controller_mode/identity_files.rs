@@ -66,8 +66,9 @@ pub fn load_identity(
     (config, mode): (&Broker, &ControllerMode),
     may_have_lost_log: bool,
 ) -> Result<(Option<Identity>, bool), StateFileError> {
-    let [identity_path, temp_identity_path, log_loss_path] = [ReplicaFile::Identity, ReplicaFile::TempIdentity, ReplicaFile::LogLossMarker]
-        .map(|file| file.path(&config.store.root, mode));
+    let [identity_path, temp_identity_path, log_loss_path] =
+        [ReplicaFile::Identity, ReplicaFile::TempIdentity, ReplicaFile::LogLossMarker]
+            .map(|file| file.path(&config.store.root, mode));
     let io_error = |path: &Path, reason: String| StateFileError::Io { path: path.to_owned(), reason };
     if may_have_lost_log && disk.exists(&identity_path) {
         tracing::warn!(broker = %config.identity, "may lack what it has acknowledged: it is compared with the others before it is elected");
@@ -78,7 +79,8 @@ pub fn load_identity(
     }
     let read = |path: &PathBuf| {
         let content = disk.read(path).map_err(|error| io_error(path, error.to_string()))?;
-        Identity::from_file_content(&String::from_utf8_lossy(&content), &config.identity).map_err(|reason| io_error(path, reason))
+        Identity::from_file_content(&String::from_utf8_lossy(&content), &config.identity)
+            .map_err(|reason| io_error(path, reason))
     };
     let identity = [identity_path, temp_identity_path].iter().find(|path| disk.exists(path)).map(read).transpose()?;
     Ok((identity, disk.exists(&log_loss_path)))

@@ -52,7 +52,8 @@ impl MasterLease {
     }
 
     pub fn next_request_at(&self) -> Moment {
-        let again = self.last_request_at.map_or(Moment(0), |requested_at| requested_at.plus(PROMISE_REQUEST_INTERVAL_MILLIS));
+        let again =
+            self.last_request_at.map_or(Moment(0), |requested_at| requested_at.plus(PROMISE_REQUEST_INTERVAL_MILLIS));
         self.expires_at.plus(-PROMISE_REQUEST_LEAD_MILLIS).max(again)
     }
 
@@ -108,7 +109,9 @@ mod tests {
     #[test]
     fn expired_lease_needs_promises_from_all_electable_slaves() {
         let mut lease = MasterLease::default();
-        let holds = |lease: &MasterLease, now, slaves: &[i64]| lease.is_valid(Moment(now), slaves.iter().copied().map(BrokerId));
+        let holds = |lease: &MasterLease, now, slaves: &[i64]| {
+            lease.is_valid(Moment(now), slaves.iter().copied().map(BrokerId))
+        };
         lease.record_grant((Moment(0), 2_000), false);
         assert!(holds(&lease, 1_799, &[2, 3]) && !holds(&lease, 1_800, &[2, 3]) && holds(&lease, 9_000, &[]));
         lease.record_promise(BrokerId(2), Moment(1_500));

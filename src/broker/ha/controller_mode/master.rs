@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::lease::MasterLease;
 use super::replica::BrokerState;
 use super::session::{Assignment, ControllerSession};
-use super::sync_state_set::{SyncStateTracker, ProposalOutcome};
+use super::sync_state_set::{ProposalOutcome, SyncStateTracker};
 use super::{Effect, ReplicaCall, request};
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
@@ -80,9 +80,11 @@ impl Master {
     }
 
     pub fn has_handed_over(&self, now: Moment, facts: &BrokerState<'_>) -> bool {
-        let is_replicated = || facts.metadata_replicated && !facts.has_waiting_producers && self.set.confirmed() >= facts.ends.written;
+        let is_replicated =
+            || facts.metadata_replicated && !facts.has_waiting_producers && self.set.confirmed() >= facts.ends.written;
         let has_successors = self.phase == Phase::Leading && !self.set.agreed().is_empty();
-        self.resigns_at.is_some_and(|at| now >= at || !has_successors && !facts.has_waiting_producers || is_replicated())
+        self.resigns_at
+            .is_some_and(|at| now >= at || !has_successors && !facts.has_waiting_producers || is_replicated())
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
@@ -100,7 +102,13 @@ impl Master {
         }
     }
 
-    pub fn tick(&mut self, now: Moment, facts: &BrokerState<'_>, session: &ControllerSession, effects: &mut Vec<Effect>) {
+    pub fn tick(
+        &mut self,
+        now: Moment,
+        facts: &BrokerState<'_>,
+        session: &ControllerSession,
+        effects: &mut Vec<Effect>,
+    ) {
         if matches!(self.phase, Phase::SavingEpoch(_)) && facts.epochs_saved {
             self.phase = Phase::AppendingMarker;
             self.set.open(now, self.start);
@@ -168,7 +176,9 @@ impl Master {
 
     pub fn on_alter_set_response(&mut self, now: Moment, response: Option<Command>, is_java: bool) {
         let outcome = response.map_or(ProposalOutcome::Unknown, |response| match response.code {
-            response::SUCCESS => json::from_java(&response.body.to_bytes()).map_or(ProposalOutcome::Unknown, ProposalOutcome::Agreed),
+            response::SUCCESS => {
+                json::from_java(&response.body.to_bytes()).map_or(ProposalOutcome::Unknown, ProposalOutcome::Agreed)
+            }
             response::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED if is_java => ProposalOutcome::Unchanged,
             response::CONTROLLER_BROKER_NOT_ALIVE | response::CONTROLLER_INVALID_REPLICAS => ProposalOutcome::Refused,
             _ => ProposalOutcome::Unknown,

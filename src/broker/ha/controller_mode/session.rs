@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::identity_files::{Identity, ReplicaFile};
-use super::{Effect, ReplicaIds, ReplicaCall, request};
+use super::{Effect, ReplicaCall, ReplicaIds, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::codes::{request as code, response};
@@ -110,7 +110,11 @@ pub(super) struct ControllerSession {
 }
 
 impl ControllerSession {
-    pub fn new((config, mode): (&Broker, &ControllerMode), identity: Option<Identity>, now: Moment) -> ControllerSession {
+    pub fn new(
+        (config, mode): (&Broker, &ControllerMode),
+        identity: Option<Identity>,
+        now: Moment,
+    ) -> ControllerSession {
         let (id, registration) = match identity {
             None => (None, RegistrationStep::GetNextId),
             Some(Identity { id, check_code: None }) => (Some(id), RegistrationStep::Register),
@@ -175,7 +179,9 @@ impl ControllerSession {
     }
 
     pub fn tick(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        if self.registration == RegistrationStep::Done && (now >= self.next_heartbeat_at || heartbeat.report != self.last_report) {
+        if self.registration == RegistrationStep::Done
+            && (now >= self.next_heartbeat_at || heartbeat.report != self.last_report)
+        {
             self.send_heartbeats(now, heartbeat, effects);
         }
         if self.next_request_at.is_some_and(|at| now >= at)
@@ -239,8 +245,12 @@ impl ControllerSession {
             RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
             RegistrationStep::ApplyId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
-            RegistrationStep::Done if self.needs_poll && self.elects_unclean.is_none() => Some(code::GET_CONTROLLER_CONFIG),
-            RegistrationStep::Done if self.needs_poll && self.election_candidate.is_some() => Some(code::CONTROLLER_ELECT_MASTER),
+            RegistrationStep::Done if self.needs_poll && self.elects_unclean.is_none() => {
+                Some(code::GET_CONTROLLER_CONFIG)
+            }
+            RegistrationStep::Done if self.needs_poll && self.election_candidate.is_some() => {
+                Some(code::CONTROLLER_ELECT_MASTER)
+            }
             RegistrationStep::Done if self.needs_poll => Some(code::CONTROLLER_GET_REPLICA_INFO),
             RegistrationStep::Done | RegistrationStep::SaveTempIdentity(_) | RegistrationStep::SaveId(_) => None,
         }
@@ -251,7 +261,11 @@ impl ControllerSession {
         let (cluster_name, broker_name, ext) = (&*self.group.cluster, &*self.group.name, &mut command.ext);
         match (code, &self.registration, self.id) {
             (code::CONTROLLER_GET_NEXT_BROKER_ID, ..) => GroupName { cluster_name, broker_name }.encode(ext),
-            (code::CONTROLLER_APPLY_BROKER_ID, RegistrationStep::ApplyId(Identity { id, check_code: Some(check_code) }), _) => {
+            (
+                code::CONTROLLER_APPLY_BROKER_ID,
+                RegistrationStep::ApplyId(Identity { id, check_code: Some(check_code) }),
+                _,
+            ) => {
                 ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: *id, check_code }.encode(ext);
                 AlterFence { fences: self.id == Some(*id) }.encode(ext);
             }
@@ -328,7 +342,9 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
-        match response.and_then(|response| self.handle_response(now, (code, controller_index, sent_at), &response, effects)) {
+        match response
+            .and_then(|response| self.handle_response(now, (code, controller_index, sent_at), &response, effects))
+        {
             Ok(update) => update,
             Err(reason) => {
                 let last_error = format!("{}: {reason}", self.controllers[controller_index]);
@@ -350,7 +366,9 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Result<Option<SessionUpdate>, String> {
         match (code, response.code, self.registration.clone()) {
-            (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => self.find_leader(now.steady, controller_index, response)?,
+            (code::CONTROLLER_GET_METADATA_INFO, response::SUCCESS, _) => {
+                self.find_leader(now.steady, controller_index, response)?
+            }
             (code::CONTROLLER_GET_NEXT_BROKER_ID, response::SUCCESS, _) => {
                 let id = NextBrokerIdResponse::decode(&response.ext).map_err(|error| error.to_string())?.next_broker_id;
                 let temp_identity = self.new_temp_identity(now, id);
@@ -367,7 +385,9 @@ impl ControllerSession {
                 self.registration = RegistrationStep::GetNextId;
             }
             (code::CONTROLLER_REGISTER_BROKER, response::SUCCESS, _) => self.registration = RegistrationStep::Done,
-            (code::CONTROLLER_REGISTER_BROKER | code::CONTROLLER_GET_REPLICA_INFO, ..) if is_unknown_replica(response) => {
+            (code::CONTROLLER_REGISTER_BROKER | code::CONTROLLER_GET_REPLICA_INFO, ..)
+                if is_unknown_replica(response) =>
+            {
                 return Ok(self.reapply_for_id(now));
             }
             (code::GET_CONTROLLER_CONFIG, ..) => {
@@ -400,8 +420,11 @@ impl ControllerSession {
     fn find_leader(&mut self, now: Moment, controller_index: usize, response: &Command) -> Result<(), String> {
         let header = ControllerMetadata::decode(&response.ext).map_err(|error| error.to_string())?;
         let address = header.leader_address.filter(|address| !address.is_empty()).ok_or("it knows no leader")?;
-        let known =
-            if header.is_leader { Some(controller_index) } else { self.controllers.iter().position(|known| &**known == address) };
+        let known = if header.is_leader {
+            Some(controller_index)
+        } else {
+            self.controllers.iter().position(|known| &**known == address)
+        };
         if known.is_none() {
             self.controllers.truncate(self.configured_count);
             self.controllers.push(address.into());

@@ -121,7 +121,10 @@ impl SyncStateTracker {
     /// Up to where so many of the members have the log.
     pub fn offset_replicated_to(&self, slaves: usize) -> PhysicalOffset {
         let acked_offsets = || self.electable().map(|id| self.acked_offset(id));
-        acked_offsets().filter(|end| acked_offsets().filter(|other| other >= end).count() >= slaves).max().unwrap_or_default()
+        acked_offsets()
+            .filter(|end| acked_offsets().filter(|other| other >= end).count() >= slaves)
+            .max()
+            .unwrap_or_default()
     }
 
     fn acked_offset(&self, id: BrokerId) -> PhysicalOffset {
@@ -159,7 +162,8 @@ impl SyncStateTracker {
             false => ends.written,
         };
         let awaited = self.electable().chain(self.desired.iter().copied());
-        self.confirmed = awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirmed);
+        self.confirmed =
+            awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirmed);
     }
 
     fn should_be_member(&self, now: Moment, id: BrokerId) -> bool {
@@ -168,7 +172,8 @@ impl SyncStateTracker {
             return is_alive && now.since(self.opened.1) < GRACE_MILLIS;
         };
         if self.agreed.contains(&id) {
-            return now.since(caught_up_at.unwrap_or(target.1)) <= if is_alive { self.max_lag_millis } else { GRACE_MILLIS };
+            return now.since(caught_up_at.unwrap_or(target.1))
+                <= if is_alive { self.max_lag_millis } else { GRACE_MILLIS };
         }
         is_alive && self.is_keeping_up(now, id) && link.has_metadata && now >= self.next_expansion_at
     }
@@ -239,9 +244,17 @@ mod tests {
     }
 
     /// What is confirmed, and what is proposed.
-    fn update(set: &mut SyncStateTracker, now: i64, (written, flushed): (i64, i64), acked: &[(i64, i64)]) -> (i64, Vec<i64>) {
-        let link =
-            |&(id, acked): &(i64, i64)| SlaveLink { slave: BrokerId(id), acked_offset: PhysicalOffset(acked), has_metadata: true };
+    fn update(
+        set: &mut SyncStateTracker,
+        now: i64,
+        (written, flushed): (i64, i64),
+        acked: &[(i64, i64)],
+    ) -> (i64, Vec<i64>) {
+        let link = |&(id, acked): &(i64, i64)| SlaveLink {
+            slave: BrokerId(id),
+            acked_offset: PhysicalOffset(acked),
+            has_metadata: true,
+        };
         let ends = LogEnds { written: PhysicalOffset(written), flushed: PhysicalOffset(flushed) };
         set.update(Moment(now), ends, &acked.iter().map(link).collect::<Vec<_>>());
         (set.confirmed().0, set.propose(Moment(now), ends.flushed).unwrap_or_default().sync_state_set)

@@ -80,9 +80,12 @@ impl MetadataChange {
     /// The record's body.
     pub(super) fn to_body(&self) -> Vec<u8> {
         json::to_java(&match self {
-            MetadataChange::Topic { name, config } => {
-                RecordBody { name: name.to_string(), table: TableKind::Topic, topic_config: config.clone(), ..RecordBody::default() }
-            }
+            MetadataChange::Topic { name, config } => RecordBody {
+                name: name.to_string(),
+                table: TableKind::Topic,
+                topic_config: config.clone(),
+                ..RecordBody::default()
+            },
             MetadataChange::Group { name, entry } => RecordBody {
                 forbidden: entry.as_ref().map(|entry| entry.forbidden.clone()).unwrap_or_default(),
                 group_config: entry.as_ref().map(|entry| (*entry.config).clone()),

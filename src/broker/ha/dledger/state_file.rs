@@ -6,7 +6,7 @@ use crate::broker::ha::state_error::StateFileError;
 use crate::config::{Broker, Dledger, FlushDiskType};
 use crate::env::Disk;
 use crate::protocol::raft::{MemberId, Membership, Term};
-use crate::raft::{SuspectedLogLoss, HardState};
+use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
 
 /// How far behind the newest epoch of a master the terms of its new group begin. A master begins an epoch with each start; those of the last
@@ -60,7 +60,8 @@ impl BootMarker {
 /// Whether the promises in `path` say that the log is to be given up.
 #[must_use]
 pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
-    let hard_state = disk.read(path).ok().and_then(|content| HardState::from_file(&String::from_utf8_lossy(&content)).ok());
+    let hard_state =
+        disk.read(path).ok().and_then(|content| HardState::from_file(&String::from_utf8_lossy(&content)).ok());
     hard_state.is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog))
 }
 
@@ -113,7 +114,11 @@ pub fn open_state(
     let mut hard_state = initial_hard_state(saved.clone(), newest, config);
     // Whoever had a leader has a byte of its term at least.
     let is_emptied = newest.is_none() && hard_state.membership.id.term > Term(0);
-    let suspected_loss = if is_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) { Some(SuspectedLogLoss::Unknown) } else { suspected_loss };
+    let suspected_loss = if is_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
+        Some(SuspectedLogLoss::Unknown)
+    } else {
+        suspected_loss
+    };
     if hard_state.suspected_log_loss != Some(SuspectedLogLoss::Unknown) && suspected_loss.is_some() {
         tracing::warn!(path = %path.display(), ?suspected_loss, "this member may lack what it has acknowledged: its vote counts only with everybody's until it has caught up");
         hard_state.suspected_log_loss = suspected_loss;
@@ -128,8 +133,11 @@ fn initial_hard_state(saved: Option<HardState>, newest: Option<Term>, config: &D
     let is_used = |newest: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest);
     let first_term = newest.filter(is_used).map(|newest| Term(newest.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
     // It may have been a member of this group before, with another disk.
-    let new =
-        || HardState { membership: first_membership(config), suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() };
+    let new = || HardState {
+        membership: first_membership(config),
+        suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+        ..HardState::default()
+    };
     let mut hard_state = saved.unwrap_or_else(new);
     if let Some(term) = first_term {
         (hard_state.term, hard_state.voted_for) = (term, None);
@@ -179,7 +187,12 @@ mod tests {
     fn term_starts_above_master_epochs_and_is_otherwise_kept() {
         let membership = Membership::initial([0, 1, 2].map(MemberId));
         let log_loss = Some(SuspectedLogLoss::Unknown);
-        let new = |term: i32| HardState { term: Term(term), voted_for: None, membership: membership.clone(), suspected_log_loss: log_loss };
+        let new = |term: i32| HardState {
+            term: Term(term),
+            voted_for: None,
+            membership: membership.clone(),
+            suspected_log_loss: log_loss,
+        };
         check(None, None, new(0));
         check(None, Some(7), new(1_007));
         check(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));

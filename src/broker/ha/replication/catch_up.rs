@@ -123,7 +123,11 @@ mod tests {
 
     #[test]
     fn a_replica_of_an_unreachable_master_is_not_catching_up() {
-        check(&[(Some(UpstreamStatus::Unreachable), 0, false, false), (ends_at(50), 0, false, true), (ends_at(50), 50, true, false)]);
+        check(&[
+            (Some(UpstreamStatus::Unreachable), 0, false, false),
+            (ends_at(50), 0, false, true),
+            (ends_at(50), 50, true, false),
+        ]);
         // It went: nothing changes. It is back and not followed, even with nothing: what is here may be the only copy.
         check(&[
             (ends_at(50), 50, true, false),

@@ -53,7 +53,8 @@ impl MasterOffsetPoller {
     /// Ends when nobody will know a master any more.
     async fn poll_loop(&mut self) {
         loop {
-            let master = self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
+            let master =
+                self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
                 // An error says that the slave has ended.

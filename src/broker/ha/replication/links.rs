@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
-use crate::replication::leading::Traffic;
+use crate::replication::leader_task::Traffic;
 use crate::replication::progress::{Progress, Replica, Session, SessionId};
 use crate::replication::rate::Rate;
 

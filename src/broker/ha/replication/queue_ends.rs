@@ -132,7 +132,8 @@ impl QueueEndsFetcher {
         in_dledger: bool,
     ) -> bool {
         let waited = self.waiting_since.map_or(0, |since| turn.time.steady.since(since));
-        known_position.is_some_and(|known_position| at <= known_position) || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
+        known_position.is_some_and(|known_position| at <= known_position)
+            || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
     }
 
     /// A log is to begin late, at `at`.
@@ -237,7 +238,11 @@ mod tests {
     /// Its question is answered; what the store is to know then.
     fn response(bench: &mut Bench, response: Result<Command, &str>) -> Option<QueueEnds> {
         let (response, mut actions) = (response.map_err(str::to_owned), Vec::new());
-        bench.machine.core.handle(bench.now, Event::CallCompleted { then: AfterCall::QueueEnds, response }, &mut actions);
+        bench.machine.core.handle(
+            bench.now,
+            Event::CallCompleted { then: AfterCall::QueueEnds, response },
+            &mut actions,
+        );
         actions.into_iter().find_map(|action| match action {
             Action::AdoptQueueEnds { ends } => Some(ends),
             _ => None,

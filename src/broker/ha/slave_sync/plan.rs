@@ -137,7 +137,9 @@ impl SyncPlan {
     /// Its answer, or none.
     pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
-        if response.as_ref().is_some_and(|response| WatchTablesResponse::decode(&response.ext).is_ok_and(|header| header.is_last))
+        if response
+            .as_ref()
+            .is_some_and(|response| WatchTablesResponse::decode(&response.ext).is_ok_and(|header| header.is_last))
         {
             self.progress.values_mut().for_each(|progress| progress.due = now);
         }
@@ -146,7 +148,9 @@ impl SyncPlan {
             let due = match table {
                 Table::Topics | Table::Groups => now,
                 // They change all the time: the longer the answer, the later.
-                Table::ConsumerOffsets | Table::DelayOffsets => now.max(progress.fetched_at + poll_interval(progress.bytes) / 10),
+                Table::ConsumerOffsets | Table::DelayOffsets => {
+                    now.max(progress.fetched_at + poll_interval(progress.bytes) / 10)
+                }
             };
             progress.due = progress.due.min(due);
         }
@@ -203,7 +207,8 @@ impl SyncPlan {
             Err(reason) => {
                 let backoff = PERIOD.saturating_mul(1 << progress.failures.min(8)).min(RETRY_MAX);
                 let is_first_failure = progress.failures == 0;
-                *progress = TableProgress { due: now + backoff, failures: progress.failures + 1, ..TableProgress::default() };
+                *progress =
+                    TableProgress { due: now + backoff, failures: progress.failures + 1, ..TableProgress::default() };
                 Outcome::Failed { reason, is_first_failure }
             }
         }

@@ -58,7 +58,8 @@ impl SlaveSyncTask {
     pub(in crate::broker) async fn run(mut self) {
         let mailbox = self.results.clone();
         loop {
-            let address = self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
+            let address =
+                self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
             if let Some(address) = &address {
                 tracing::info!(broker = %self.broker_label, master = address, "follows its master");
             }
@@ -81,7 +82,11 @@ impl SlaveSyncTask {
             if is_following
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
                 && let Ok(table) = json::from_java(&response.body.to_bytes())
-                && self.results.send(Inbound::Event(Event::MetadataFetched(Fetched::RequestModes(table)))).await.is_err()
+                && self
+                    .results
+                    .send(Inbound::Event(Event::MetadataFetched(Fetched::RequestModes(table))))
+                    .await
+                    .is_err()
             {
                 return;
             }
@@ -113,7 +118,8 @@ impl SlaveSyncTask {
                     if std::mem::take(&mut has_unsaved) && !self.await_tables_saved().await {
                         return;
                     }
-                    let long_poll = |request| Box::pin(self.client.call(master, request, LONG_POLL_TIMEOUT + RESPONSE_TIMEOUT));
+                    let long_poll =
+                        |request| Box::pin(self.client.call(master, request, LONG_POLL_TIMEOUT + RESPONSE_TIMEOUT));
                     watch = plan.watch(now).map(long_poll);
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };
@@ -155,11 +161,16 @@ impl SlaveSyncTask {
 /// Whether the log is a copy of the master's, and something was heard of it since an answer did not come. A master that is back may have
 /// another disk than before: its tables are those of this slave only when the logs agree. Members of a DLedger group know by terms.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
-    log.term.is_some() && log.controller_mode.is_none() || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
+    log.term.is_some() && log.controller_mode.is_none()
+        || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
 }
 
 /// How much was heard of the log when an answer did not come.
-fn contact_count_at_failure<T, E>(response: &Result<T, E>, log: &watch::Receiver<LogState>, contacts_at_failure: u64) -> u64 {
+fn contact_count_at_failure<T, E>(
+    response: &Result<T, E>,
+    log: &watch::Receiver<LogState>,
+    contacts_at_failure: u64,
+) -> u64 {
     if response.is_ok() { contacts_at_failure } else { log.borrow().leader_contacts.unwrap_or(contacts_at_failure) }
 }
 

@@ -37,7 +37,11 @@ impl Master {
 }
 
 /// Asks for everything that is due; what came of it, one word each: the table fetched or `!` and the reason of a failure.
-fn fetch_due(plan: &mut SyncPlan, now: u64, mut master: impl FnMut(Command) -> Result<Command, String>) -> Vec<Fetched> {
+fn fetch_due(
+    plan: &mut SyncPlan,
+    now: u64,
+    mut master: impl FnMut(Command) -> Result<Command, String>,
+) -> Vec<Fetched> {
     let now = Duration::from_secs(now);
     let mut fetched = Vec::new();
     let mut requests = 0;
@@ -158,7 +162,8 @@ fn slave() -> Bench {
 
 /// Copies everything of the master that has changed.
 fn sync_tables(master: &mut Master, slave: &mut Bench) {
-    for fetched in fetch_due(&mut SyncPlan::new(BrokerId(1), Duration::ZERO), 0, |request| Ok(master.respond(request))) {
+    for fetched in fetch_due(&mut SyncPlan::new(BrokerId(1), Duration::ZERO), 0, |request| Ok(master.respond(request)))
+    {
         slave.event(Event::MetadataFetched(fetched));
     }
 }

@@ -39,7 +39,14 @@ pub(super) struct TableWatch {
 
 impl TableWatch {
     pub(super) fn new(own_id: BrokerId, now: Duration) -> TableWatch {
-        TableWatch { own_id, incarnation: Millis(0), reported: TableRevisions::default(), fetched: TableRevisions::default(), is_active: false, due: now }
+        TableWatch {
+            own_id,
+            incarnation: Millis(0),
+            reported: TableRevisions::default(),
+            fetched: TableRevisions::default(),
+            is_active: false,
+            due: now,
+        }
     }
 
     /// Whether changes are told, so that nothing has to be asked for again and again.

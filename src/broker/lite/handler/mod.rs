@@ -11,7 +11,7 @@ use super::not_serving_error;
 use super::pop::LitePoll;
 use super::subscription_ctl::SubscriptionRequest;
 use super::subscriptions::LiteConsumer;
-use super::{LiteReadResult, Lite, LiteContext, ReadOutcome};
+use super::{Lite, LiteContext, LiteReadResult, ReadOutcome};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -34,7 +34,10 @@ use crate::store::{Appended, Arrival, LITE_QUEUE};
 const POLL_MILLIS_MAX: i64 = 120_000;
 
 /// The state of lite topics, brought in line with the broker's role, and the parts that it needs.
-pub(super) fn lite_and_context<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Lite, LiteContext<'a>) {
+pub(super) fn lite_and_context<'a>(
+    core: &'a mut Core,
+    actions: &'a mut Vec<Action>,
+) -> (&'a mut Lite, LiteContext<'a>) {
     let Core { lite, turn, metadata: catalogue, consumption, stats, ha: leadership, .. } = core;
     let is_serving = leadership.may_start_deliveries(turn);
     let mut context = LiteContext { turn, catalogue, offsets: &mut consumption.offsets, stats, effects: actions };
@@ -67,7 +70,9 @@ pub(in crate::broker) fn request(
 ) -> Result<Outcome, Error> {
     let (lite, context) = &mut lite_and_context(core, actions);
     match command.code {
-        request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.handle_admin_query(context, to, command).map(outcome),
+        request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
+            lite.handle_admin_query(context, to, command).map(outcome)
+        }
         _ if !lite.is_serving => Err(not_serving_error(context.turn)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
@@ -161,7 +166,11 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
 }
 
 /// A read has ended.
-pub(in crate::broker) fn on_read_result(core: &mut Core, LiteReadResult(read_outcome): LiteReadResult, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn on_read_result(
+    core: &mut Core,
+    LiteReadResult(read_outcome): LiteReadResult,
+    actions: &mut Vec<Action>,
+) {
     let (lite, context) = &mut lite_and_context(core, actions);
     match read_outcome {
         ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
@@ -180,7 +189,8 @@ pub(in crate::broker) fn on_read_result(core: &mut Core, LiteReadResult(read_out
             };
             context.effects.extend(outcome.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
         }
-        ReadOutcome::Expired(term, _) | ReadOutcome::Replayed(term, _) | ReadOutcome::Listed(term, ..) if term != lite.term => {}
+        ReadOutcome::Expired(term, _) | ReadOutcome::Replayed(term, _) | ReadOutcome::Listed(term, ..)
+            if term != lite.term => {}
         ReadOutcome::Expired(_, queues) => lite.expire(context, queues),
         ReadOutcome::Replayed(_, result) => lite.on_replay_batch(context, result),
         ReadOutcome::Listed(_, wildcard, queues) => {
@@ -214,7 +224,11 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
 }
 
 /// A connection has closed; with none, the broker stops.
-pub(in crate::broker) fn on_connection_closed(core: &mut Core, connection: Option<ConnectionId>, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn on_connection_closed(
+    core: &mut Core,
+    connection: Option<ConnectionId>,
+    actions: &mut Vec<Action>,
+) {
     let (lite, context) = &mut lite_and_context(core, actions);
     lite.release_requests(context, connection);
 }

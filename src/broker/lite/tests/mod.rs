@@ -79,8 +79,11 @@ fn send(bench: &mut Bench, names: &str) -> Vec<i32> {
 
 fn subscribe(bench: &mut Bench, client: &str, action: &str, names: &str, extra: &str) -> i32 {
     let names: Vec<String> = names.chars().map(String::from).collect();
-    let subscription = format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
-    bench.ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{subscription}{extra}}}]}}"#)).code
+    let subscription =
+        format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
+    bench
+        .ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{subscription}{extra}}}]}}"#))
+        .code
 }
 
 fn poll(bench: &mut Bench, client: &str, extra: &[(&str, &str)]) -> RequestId {
@@ -188,7 +191,10 @@ fn a_client_gets_its_own_lite_topics_in_order() {
     assert_eq!(pop(bench, "one", &[]), "a0 a1 b0");
     let waiting = poll(bench, "one", &[("pollTime", "3000")]);
     send(bench, "ac");
-    assert_eq!((ack_or_change_time(bench, "a1", &[]), ack_or_change_time(bench, "a9", &[]), bench.answer(waiting)), (0, 208, None));
+    assert_eq!(
+        (ack_or_change_time(bench, "a1", &[]), ack_or_change_time(bench, "a9", &[]), bench.answer(waiting)),
+        (0, 208, None)
+    );
     ack_or_change_time(bench, "a0", &[]);
     assert_eq!(received(bench, waiting), "a2");
     subscribe(bench, "one", "COMPLETE_ADD", "c", "");
@@ -209,7 +215,11 @@ fn unacknowledged_messages_are_redelivered() {
     assert_eq!(["1", "1", "2"].map(|id| pop(bench, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", POLLING_TIMEOUT]);
     ack_or_change_time(bench, "a0", &[]);
     ack_or_change_time(bench, "a1", &[("invisibleTime", "8000")]);
-    assert_eq!(ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]), 208, "not its newest handle");
+    assert_eq!(
+        ack_or_change_time(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]),
+        208,
+        "not its newest handle"
+    );
     let waiting = poll(bench, "two", &[("pollTime", "20000")]);
     bench.pass(7_999);
     assert_eq!(bench.answer(waiting), None);
@@ -269,7 +279,8 @@ fn queue_offset_is_assigned_on_arrival_regardless_of_properties() {
 #[test]
 fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     let bench = &mut bench(EXPIRING, "");
-    let left = |bench: &Bench| (stored_lite_topics(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
+    let left =
+        |bench: &Bench| (stored_lite_topics(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     send(bench, "ab");
     assert_eq!((pop(bench, "one", &[]), ack_or_change_time(bench, "a0", &[])), ("a0".to_owned(), 0));

@@ -78,7 +78,11 @@ fn a_handle_has_no_effect_once_its_delivery_is_over() {
         }
         subscribe(bench, next, "COMPLETE_ADD", "a", "");
         assert_eq!(pop(bench, next, &[]).replace('+', ""), "a0", "ending {number}");
-        assert_eq!(ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[("invisibleTime", "60000")]), 208, "ending {number}");
+        assert_eq!(
+            ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[("invisibleTime", "60000")]),
+            208,
+            "ending {number}"
+        );
         ack_or_change_time_with_handle(bench, "a0", &stale_handle, &[]);
         bench.pass(5_000);
         assert_eq!(consume(bench, next).replace('+', ""), "a0", "ending {number}");

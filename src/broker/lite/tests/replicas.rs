@@ -17,7 +17,9 @@ fn replicate_log(master: &Bench, slave: &mut Bench) {
 }
 
 fn replicate_offsets(offsets: &[u8], slave: &mut Bench) {
-    slave.event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(offsets).unwrap()))));
+    slave.event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(
+        ConsumerOffsets::from_json(offsets).unwrap(),
+    ))));
 }
 
 fn promote(slave: &mut Bench) {

@@ -28,7 +28,7 @@ use crate::protocol::headers::group_admin::{
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-use super::topics::{QUEUES_MAX, requested_page, remove_retry_topics};
+use super::topics::{QUEUES_MAX, remove_retry_topics, requested_page};
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::attributes::alter_group;
 use crate::broker::metadata::persistence::ConfigFile;
@@ -77,7 +77,11 @@ fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
 }
 
 /// DELETE_SUBSCRIPTIONGROUP, with its offsets, messages in flight and retries when that is asked for.
-pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec<Action>) -> Result<GatedResponse, Error> {
+pub(crate) fn delete_group(
+    core: &mut Core,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<GatedResponse, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let (group, now) = (header.group_name, core.turn.time.wall);
     // As in Java: nobody would find the offsets of its many queues again.
@@ -103,7 +107,8 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     let header = AllGroupConfigRequest::decode(&command.ext)?;
     let mut table = catalogue.groups.to_table();
     let group_count = table.subscription_group_table.len();
-    let page = requested_page(table.data_version, group_count, header.data_version, header.group_seq, header.max_group_num);
+    let page =
+        requested_page(table.data_version, group_count, header.data_version, header.group_seq, header.max_group_num);
     if page.size != usize::MAX {
         let groups = std::mem::take(&mut table.subscription_group_table);
         table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect();
@@ -124,7 +129,11 @@ pub(crate) fn group_config(catalogue: &Catalogue, command: &Command) -> Result<C
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: takes a topic from a group, gives it back, or only tells.
-pub(crate) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
+pub(crate) fn group_forbidden(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    command: &Command,
+) -> Result<GatedResponse, Error> {
     let header = GroupForbiddenRequest::decode(&command.ext)?;
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {

@@ -169,7 +169,9 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<FileC
     };
     Ok(match checked {
         Ok(()) => FileContent::Valid(content),
-        Err(JsonError::Data(error)) if error.is_data() => FileContent::Corrupt(format!("it holds something else: {error}")),
+        Err(JsonError::Data(error)) if error.is_data() => {
+            FileContent::Corrupt(format!("it holds something else: {error}"))
+        }
         Err(error) => FileContent::Corrupt(format!("it is no JSON: {error}")),
     })
 }

@@ -16,7 +16,8 @@ impl Core {
         self.responses.files.retry_at = None;
         self.persist_tables(actions);
         let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
-        let due = self.consumption.offsets.is_dirty() && is_due(now, self.responses.files.offsets_saved_at, interval_millis);
+        let due =
+            self.consumption.offsets.is_dirty() && is_due(now, self.responses.files.offsets_saved_at, interval_millis);
         let file = ConfigFile::offsets(&self.turn.config.store);
         if self.responses.files.try_start_write(file, due) {
             self.responses.files.offsets_saved_at = now;
@@ -46,8 +47,10 @@ impl Core {
             actions.push(Action::Persist { file: ConfigFile::Groups, content });
         }
         if self.responses.files.try_start_write(ConfigFile::RequestModes, self.consumption.request_modes.is_dirty()) {
-            actions
-                .push(Action::Persist { file: ConfigFile::RequestModes, content: self.consumption.request_modes.begin_save() });
+            actions.push(Action::Persist {
+                file: ConfigFile::RequestModes,
+                content: self.consumption.request_modes.begin_save(),
+            });
         }
     }
 

@@ -93,8 +93,7 @@ impl Core {
 
 /// Deletes retry topics with their topic or group. Their tombstones delete the queues at the slaves.
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
-    let needs_tombstone =
-        |topic: &&Arc<str>| core.ha.log.member.is_none() && core.metadata.topics.get(topic).is_some();
+    let needs_tombstone = |topic: &&Arc<str>| core.ha.log.member.is_none() && core.metadata.topics.get(topic).is_some();
     let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
     actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
@@ -181,7 +180,10 @@ fn check_not_system_topic(catalogue: &Catalogue, topic: &str) -> Result<(), Erro
     Ok(())
 }
 
-fn check_topic_capacity<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &'t TopicConfig>) -> Result<(), Error> {
+fn check_topic_capacity<'t>(
+    catalogue: &Catalogue,
+    topics: impl IntoIterator<Item = &'t TopicConfig>,
+) -> Result<(), Error> {
     let new = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
     if catalogue.topics.len() + new > TOPICS_MAX {
         return Err(TOPICS_FULL);

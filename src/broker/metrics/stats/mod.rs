@@ -247,7 +247,9 @@ impl Stats {
 
     /// Counts popped messages that were acknowledged.
     pub fn record_acks(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
-        self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() }).acks.add(now, acks);
+        self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() })
+            .acks
+            .add(now, acks);
         self.acks.add(now, acks);
     }
 
@@ -378,7 +380,12 @@ impl Stats {
     }
 
     fn totals(&self) -> Totals {
-        Totals { put: self.put.total(), delivered: self.delivered.total(), pulls_found: self.pulls_found.total(), pulls_missed: self.pulls_missed.total() }
+        Totals {
+            put: self.put.total(),
+            delivered: self.delivered.total(),
+            pulls_found: self.pulls_found.total(),
+            pulls_missed: self.pulls_missed.total(),
+        }
     }
 
     /// When the next sample is due.
@@ -415,8 +422,14 @@ impl Stats {
         }
         let per_topic = self.topics.values_mut().flat_map(|stats| [&mut stats.put_nums, &mut stats.put_size]);
         let per_group = self.groups.values_mut().flat_map(GroupStats::series);
-        let totals =
-            [&mut self.put, &mut self.delivered, &mut self.pulls_found, &mut self.pulls_missed, &mut self.checkpoints, &mut self.acks];
+        let totals = [
+            &mut self.put,
+            &mut self.delivered,
+            &mut self.pulls_found,
+            &mut self.pulls_missed,
+            &mut self.checkpoints,
+            &mut self.acks,
+        ];
         for series in per_topic.chain(per_group).chain(totals) {
             series.sample(now, &due);
         }

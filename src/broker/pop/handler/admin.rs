@@ -1,8 +1,8 @@
 //! Holds the response to a deletion or an offset reset until its effects on POP consumers are safe in the commit log.
 
-use super::respond_when;
 use super::goal;
 use super::reached;
+use super::respond_when;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;

@@ -109,7 +109,8 @@ impl AllocationRule {
                 vec![queues[member_index.checked_rem(count)?]]
             }
             AllocationRule::Subset { strategy, member_index, members, neighbours } => {
-                let is_own = |index| (strategy.owner(index, count, members) + members - member_index) % members <= neighbours;
+                let is_own =
+                    |index| (strategy.owner(index, count, members) + members - member_index) % members <= neighbours;
                 (0..count).filter(|index| is_own(*index)).map(|index| queues[index]).collect()
             }
         })
@@ -142,9 +143,11 @@ pub(crate) fn query_assignment(
     };
     let rule = match query.message_model == MessageModel::Broadcasting || !options.balances_load {
         true => AllocationRule::EveryQueue,
-        false => {
-            subset_rule(clients, &query, (mode == MessageRequestMode::Pop).then(|| usize::try_from(share_queue_num).unwrap_or(0)))
-        }
+        false => subset_rule(
+            clients,
+            &query,
+            (mode == MessageRequestMode::Pop).then(|| usize::try_from(share_queue_num).unwrap_or(0)),
+        ),
     };
     Ok(ClientAssignment { topic: query.topic, mode, rule })
 }
@@ -206,7 +209,8 @@ mod tests {
         bench.create_topic("t");
         (1..=members).for_each(|connection| drop(bench.beat(connection, "g", &["t"])));
         if let Some(share_queue_num) = share_queue_num {
-            let mode = format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{share_queue_num},"topic":"t"}}"#);
+            let mode =
+                format!(r#"{{"consumerGroup":"g","mode":"POP","popShareQueueNum":{share_queue_num},"topic":"t"}}"#);
             assert_eq!(bench.ask(request::SET_MESSAGE_REQUEST_MODE, &[], &mode).code, 0);
             assert!(bench.written.contains(&ConfigFile::RequestModes));
         }
@@ -215,10 +219,13 @@ mod tests {
                 r#"{{"clientId":"client-{member}","consumerGroup":"g","strategyName":"{strategy}","topic":"t"}}"#
             );
             bench.send(command(request::QUERY_ASSIGNMENT, &[], query));
-            let Some(Action::QueryAssignment { assignment, .. }) = bench.outside.pop() else { panic!("no route is asked for") };
+            let Some(Action::QueryAssignment { assignment, .. }) = bench.outside.pop() else {
+                panic!("no route is asked for")
+            };
             let queues = assignment.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
-            queues
-                .map_or("as before".to_owned(), |assigned| assigned.iter().map(|(broker, id)| format!("{broker}{id}")).collect())
+            queues.map_or("as before".to_owned(), |assigned| {
+                assigned.iter().map(|(broker, id)| format!("{broker}{id}")).collect()
+            })
         };
         (1..=members).map(assignment).collect()
     }

@@ -8,7 +8,7 @@ use super::PopEffect;
 use super::revive_log_reader::ReviveLog;
 use super::service::RETRY_MILLIS;
 use super::service::not_loaded;
-use super::{Context, DeferredRequest, PopState, BrokerProgress, PopScanResult, AppendPurpose, PopAppendTag};
+use super::{AppendPurpose, BrokerProgress, Context, DeferredRequest, PopAppendTag, PopScanResult, PopState};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::core::Core;
@@ -16,7 +16,7 @@ use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::ha::dledger::handler::metadata::append_metadata_changes;
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Appended;
@@ -28,7 +28,8 @@ const DEFERRED_TIMEOUT_MILLIS: i64 = 1_500;
 const DEFERRED_REQUESTS_MAX: usize = 10_000;
 
 fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
-    let Core { pop: pops, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
+    let Core { pop: pops, turn, metadata: catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } =
+        core;
     (pops, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
@@ -52,7 +53,12 @@ pub fn handle_request(
         _ if pops.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded()),
         _ => {
             let until = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
-            pops.deferred_requests.push_back(DeferredRequest { to, client: client.clone(), command: std::mem::take(command), deadline: until });
+            pops.deferred_requests.push_back(DeferredRequest {
+                to,
+                client: client.clone(),
+                command: std::mem::take(command),
+                deadline: until,
+            });
             Ok(())
         }
     }
@@ -77,18 +83,28 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
             service.import_order_info(&content, &cx);
         }
         if service.is_loaded && !pops.handovers.is_empty() {
-            std::mem::take(&mut pops.handovers).into_values().flatten().for_each(|record| service.apply_handover_record(record, &mut cx));
+            std::mem::take(&mut pops.handovers)
+                .into_values()
+                .flatten()
+                .for_each(|record| service.apply_handover_record(record, &mut cx));
         }
     }
     pops.serve_deferred(&mut cx);
-    if pops.service.as_ref().is_none_or(|service| !service.is_loaded || service.is_idle() && pops.admin_changes.is_empty()) {
+    if pops
+        .service
+        .as_ref()
+        .is_none_or(|service| !service.is_loaded || service.is_idle() && pops.admin_changes.is_empty())
+    {
         return;
     }
     let progress = progress(core);
-    let (PopState { service: Some(service), admin_changes: notices, .. }, mut cx) = split_core(core, actions) else { return };
+    let (PopState { service: Some(service), admin_changes: notices, .. }, mut cx) = split_core(core, actions) else {
+        return;
+    };
     service.run_maintenance(notices, progress, &mut cx);
     // An ack that comes twice writes nothing, and promises as much as the first one.
-    let (responses, is_safe) = (std::mem::take(&mut service.journal.responses), service.journal.end <= progress.acknowledged_end);
+    let (responses, is_safe) =
+        (std::mem::take(&mut service.journal.responses), service.journal.end <= progress.acknowledged_end);
     let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
     respond(core, responses, end, actions);
     append_metadata_changes(&mut core.metadata, &core.ha, &core.turn, core.turn.time.wall, first_new_action, actions);
@@ -114,8 +130,12 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
             }
             actions.extend(responses.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
         }
-        (AppendPurpose::RetryCopy { id, lease, topic }, Some(service), result) => service.on_retry_appended(id, lease, &topic, result, &mut cx),
-        (AppendPurpose::KeptCopy { id, lease }, Some(service), result) => service.on_kept_copy_appended(id, lease, result, &cx),
+        (AppendPurpose::RetryCopy { id, lease, topic }, Some(service), result) => {
+            service.on_retry_appended(id, lease, &topic, result, &mut cx)
+        }
+        (AppendPurpose::KeptCopy { id, lease }, Some(service), result) => {
+            service.on_kept_copy_appended(id, lease, result, &cx)
+        }
         (AppendPurpose::RetryCopy { .. } | AppendPurpose::KeptCopy { .. }, None, _) => {}
     }
 }
@@ -146,7 +166,11 @@ fn respond_when(
     (goal, end): (Durability, PhysicalOffset),
     actions: &mut Vec<Action>,
 ) {
-    let after = if reached(core, goal) >= end { ResponseGate::Immediate } else { ResponseGate::BestEffort { durability: goal, end } };
+    let after = if reached(core, goal) >= end {
+        ResponseGate::Immediate
+    } else {
+        ResponseGate::BestEffort { durability: goal, end }
+    };
     for (to, response) in responses {
         if matches!(after, ResponseGate::BestEffort { .. }) && !response.body.is_empty() {
             actions.push(Action::ChargeResponse { to, bytes: response.body.len() });
@@ -159,7 +183,9 @@ fn respond_when(
 fn goal(core: &Core) -> Durability {
     let local_only = Durability { flush: core.turn.waits_for_flush(), ..Durability::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
-    let is_within_gap = |replicated_end: PhysicalOffset| replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max;
+    let is_within_gap = |replicated_end: PhysicalOffset| {
+        replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max
+    };
     core.ha
         .durability_goal(&core.turn, true)
         .ok()

@@ -134,7 +134,9 @@ impl Checkpoint {
 
     /// Those of its leases; as a rule they have the same one.
     pub(super) fn revive_positions(&self) -> impl Iterator<Item = RevivePosition> {
-        self.leases.chunk_by(|one, next| one.revive_position == next.revive_position).filter_map(|same| same[0].revive_position)
+        self.leases
+            .chunk_by(|one, next| one.revive_position == next.revive_position)
+            .filter_map(|same| same[0].revive_position)
     }
 
     /// Its record is about to be written, here or later in its queue of the revive topic.

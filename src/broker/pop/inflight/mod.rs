@@ -22,5 +22,5 @@ pub mod order_info;
 pub mod records;
 mod table;
 
-pub use checkpoint::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePosition, CheckpointKey};
+pub use checkpoint::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};
 pub use table::{Cursor, LeaseTable};

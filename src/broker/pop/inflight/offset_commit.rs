@@ -88,7 +88,8 @@ impl OffsetCommits {
         let oldest_copied = self.retention_pin();
         let mut positions = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved = std::mem::take(&mut self.moved).into_iter();
-        positions.extend(moved.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
+        positions
+            .extend(moved.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
         self.round = Some(CommitRound { offsets: positions, replay_starts, end: None, oldest_copied });
         self.oldest_copied = None;
         self.rounds_started += 1;
@@ -113,7 +114,9 @@ pub fn commit(
     if offsets.committed(&queue.topic_group, queue.id) != cursor.committed {
         return false;
     }
-    if cursor.committed < Some(to) && offsets.commit(now, &queue.topic_group.topic, &queue.topic_group.group, queue.id, to) {
+    if cursor.committed < Some(to)
+        && offsets.commit(now, &queue.topic_group.topic, &queue.topic_group.group, queue.id, to)
+    {
         cursor.committed = Some(to);
     }
     true

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
 
-use super::{Checkpoint, GroupQueue, Lease, LeaseTable, Phase, CheckpointKey};
+use super::{Checkpoint, CheckpointKey, GroupQueue, Lease, LeaseTable, Phase};
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Now, QueueId, QueueOffset};
 use crate::protocol::json;
@@ -46,7 +46,10 @@ struct OrderInfo {
 /// When it is not such JSON.
 pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
     let file: OrderFile = json::from_java(content)?;
-    let queues = file.table.iter().flat_map(|(topic_group, queues)| queues.iter().map(move |(id, info)| (topic_group, id, info)));
+    let queues = file
+        .table
+        .iter()
+        .flat_map(|(topic_group, queues)| queues.iter().map(move |(id, info)| (topic_group, id, info)));
     let read = queues.filter_map(|(topic_group, id, info)| {
         let queue = GroupQueue { topic_group: TopicGroup::from_file(topic_group)?, id: QueueId(id.parse().ok()?) };
         let (first, distances) = info.offsets.split_first()?;
@@ -62,7 +65,8 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
 
 fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
     let (pop_time, offset_text) = (Millis(info.pop_time), offset.to_string());
-    let invisible_time = info.visible_at.get(&offset_text).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));
+    let invisible_time =
+        info.visible_at.get(&offset_text).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));
     let key = CheckpointKey {
         start: offset,
         pop_time,
@@ -71,8 +75,12 @@ fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: No
         is_ordered: true,
         queue: queue.clone(),
     };
-    let lease =
-        Lease { offset, delivered_at: pop_time, redeliveries: info.repeats.get(&offset_text).copied().unwrap_or(0), ..Lease::default() };
+    let lease = Lease {
+        offset,
+        delivered_at: pop_time,
+        redeliveries: info.repeats.get(&offset_text).copied().unwrap_or(0),
+        ..Lease::default()
+    };
     Checkpoint {
         phase: Phase::Invisible(now.steady.plus(key.remaining_millis(now.wall).max(0))),
         attempt_id: info.attempt.as_deref().map(Into::into),
@@ -95,7 +103,9 @@ pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
             pop_time: first.delivered_at.0,
             ..OrderInfo::default()
         };
-        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.delivered_at == first.delivered_at).take(BATCH_MAX) {
+        for (_, checkpoint, lease) in
+            ordered.take_while(|(.., lease)| lease.delivered_at == first.delivered_at).take(BATCH_MAX)
+        {
             info.acked_bits |= i64::from(checkpoint.is_ack_deferred) << info.offsets.len();
             info.offsets.push(if lease == first { first.offset.0 } else { lease.offset - first.offset });
             info.repeats.insert(lease.offset.to_string(), lease.redeliveries);

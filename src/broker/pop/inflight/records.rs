@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Checkpoint, GroupQueue, Lease, Phase, CheckpointKey};
+use super::{Checkpoint, CheckpointKey, GroupQueue, Lease, Phase};
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::body::pop::{CheckpointExtras, ReviveBody};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId, QueueOffset};
@@ -69,7 +69,8 @@ impl RecordBuilder<'_> {
             repeats: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
             since: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
-        let is_due_much_later = self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
+        let is_due_much_later =
+            self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
         let tag = match key.is_ordered {
             true => tag::ORDERED_CHECKPOINT,
             false if is_due_much_later => tag::LONG_CHECKPOINT,
@@ -226,12 +227,15 @@ impl ReviveRecord {
         match record.property(key::TAGS).unwrap_or_default() {
             tag::RESET => Ok(ReviveRecord::Reset(queue)),
             tag @ (tag::ACK | tag::REVIVAL) => {
-                let ack = ReviveRecord::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
+                let ack =
+                    ReviveRecord::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
                 Ok(if tag == tag::ACK { ack } else { ReviveRecord::ReviveMarker(Box::new(ack)) })
             }
-            tag::BATCH_ACK => {
-                Ok(ReviveRecord::Ack { queue, pop_time, offsets: body.all_acked.into_iter().map(QueueOffset).collect() })
-            }
+            tag::BATCH_ACK => Ok(ReviveRecord::Ack {
+                queue,
+                pop_time,
+                offsets: body.all_acked.into_iter().map(QueueOffset).collect(),
+            }),
             tag @ (tag::CHECKPOINT | tag::LONG_CHECKPOINT | tag::ORDERED_CHECKPOINT) => {
                 let key = CheckpointKey {
                     start: QueueOffset(body.start.max(0)),
@@ -254,7 +258,9 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     let indexes = (0..body.messages.unwrap_or(0).min(BATCH_MAX)).zip(0..);
     let unacked = indexes.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
     let leases = unacked.map(|(index, default_distance)| Lease {
-        offset: QueueOffset(key.start.0.saturating_add(body.distances.get(index).map_or(default_distance, |distance| *distance).max(0))),
+        offset: QueueOffset(
+            key.start.0.saturating_add(body.distances.get(index).map_or(default_distance, |distance| *distance).max(0)),
+        ),
         delivered_at: extras.since.get(index).copied().map_or(key.pop_time, Millis),
         redeliveries: extras.repeats.get(index).copied().unwrap_or(0),
         physical_offset: PhysicalOffset(extras.physical),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePosition, CheckpointKey};
+use super::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};
 use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 
@@ -169,7 +169,10 @@ impl LeaseTable {
     }
 
     /// What pops with this `attemptId` have got.
-    pub fn find_by_attempt_id<'a>(&'a self, attempt_id: &'a Arc<str>) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
+    pub fn find_by_attempt_id<'a>(
+        &'a self,
+        attempt_id: &'a Arc<str>,
+    ) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
         let from = self.by_attempt_id.range((Arc::clone(attempt_id), CheckpointId::default())..);
         from.take_while(move |(other, _)| other == attempt_id).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }

@@ -43,8 +43,9 @@ fn set_queues(bench: &mut Bench, queues: &str) {
 pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
     let target_fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
     let rest = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
-    let body =
-        call(bench, request::PULL_MESSAGE, &[&target_fields[..], &rest, &[("subVersion", "0")]].concat()).body.to_bytes();
+    let body = call(bench, request::PULL_MESSAGE, &[&target_fields[..], &rest, &[("subVersion", "0")]].concat())
+        .body
+        .to_bytes();
     let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
     records.map(|record| String::from_utf8_lossy(record.body).into_owned()).collect::<Vec<_>>().join(" ")
 }

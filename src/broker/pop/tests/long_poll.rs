@@ -67,7 +67,8 @@ fn response_remark_reports_a_client_clock_that_is_behind() {
     let bench = &mut broker("", &[]);
     let born = bench.now.wall.plus(-20_000).to_string();
     let behind = [("bornTime", &*born), ("pollTime", "15000")];
-    let reports_clock_skew = |response: Command| response.remark.is_some_and(|text| text.contains("5000 ms") && text.contains("clock"));
+    let reports_clock_skew =
+        |response: Command| response.remark.is_some_and(|text| text.contains("5000 ms") && text.contains("clock"));
     assert!(reports_clock_skew(call(bench, request::NOTIFICATION, &behind)));
     bench.produce("t", 0, "a", "");
     assert_eq!(call(bench, request::NOTIFICATION, &behind).ext.get("hasMsg"), Some("true"));

@@ -84,7 +84,11 @@ fn messages(response: &Command) -> Vec<ReceivedMessage> {
 
 /// Bodies, each with a `'` for every earlier attempt.
 fn summary(popped: &[ReceivedMessage]) -> String {
-    popped.iter().map(|popped| popped.body.clone() + &"'".repeat(popped.attempts as usize)).collect::<Vec<_>>().join(" ")
+    popped
+        .iter()
+        .map(|popped| popped.body.clone() + &"'".repeat(popped.attempts as usize))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// What a poll has got; none while it waits.
@@ -98,7 +102,8 @@ fn call_with_handle(bench: &mut Bench, code: i32, handle: &str, extra_fields: &[
     call(
         bench,
         code,
-        &[&[("topic", &*topic), ("queueId", &queue), ("offset", &offset), ("extraInfo", handle)], extra_fields].concat(),
+        &[&[("topic", &*topic), ("queueId", &queue), ("offset", &offset), ("extraInfo", handle)], extra_fields]
+            .concat(),
     )
 }
 
@@ -107,10 +112,20 @@ fn ack(bench: &mut Bench, popped: &ReceivedMessage) {
 }
 
 /// The code of the answer.
-fn change_invisible_time(bench: &mut Bench, popped: &ReceivedMessage, millis: i64, extra_fields: &[(&str, &str)]) -> i32 {
+fn change_invisible_time(
+    bench: &mut Bench,
+    popped: &ReceivedMessage,
+    millis: i64,
+    extra_fields: &[(&str, &str)],
+) -> i32 {
     let millis = millis.to_string();
-    call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &popped.handle, &[&[("invisibleTime", &*millis)], extra_fields].concat())
-        .code
+    call_with_handle(
+        bench,
+        request::CHANGE_MESSAGE_INVISIBLETIME,
+        &popped.handle,
+        &[&[("invisibleTime", &*millis)], extra_fields].concat(),
+    )
+    .code
 }
 
 fn committed(bench: &Bench) -> Option<i64> {

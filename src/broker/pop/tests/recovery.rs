@@ -11,7 +11,10 @@ fn restart_restores_acks_invisible_messages_and_valid_handles() {
         let bench = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
         let popped = pop(bench, &[("maxMsgNums", "4")]);
         ack(bench, &popped[0]);
-        assert_eq!([change_invisible_time(bench, &popped[1], 5_000, &[]), change_invisible_time(bench, &popped[3], 0, &[])], [0, 0]);
+        assert_eq!(
+            [change_invisible_time(bench, &popped[1], 5_000, &[]), change_invisible_time(bench, &popped[3], 0, &[])],
+            [0, 0]
+        );
         wait(bench, 1_000);
         restart(bench, has_offsets);
         let mut rest = pop(bench, &[]);
@@ -90,10 +93,14 @@ fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
 fn one_long_lease_does_not_force_a_full_replay_at_startup() {
     let bench = &mut broker("", &["slow", "busy"]);
     let popped = pop(bench, &[("invisibleTime", "100000")]);
-    (0..REPLAY_RECORDS_BASE / 2 + 10).for_each(|_| assert_eq!(change_invisible_time(bench, &popped[1], INVISIBLE_MILLIS, &[]), 0));
+    (0..REPLAY_RECORDS_BASE / 2 + 10)
+        .for_each(|_| assert_eq!(change_invisible_time(bench, &popped[1], INVISIBLE_MILLIS, &[]), 0));
     ack(bench, &popped[1]);
     wait(bench, 3 * INVISIBLE_MILLIS);
-    assert!(bench.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0 > REPLAY_RECORDS_BASE);
+    assert!(
+        bench.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0)).unwrap().0
+            > REPLAY_RECORDS_BASE
+    );
     restart(bench, true);
     wait(bench, 8 * INVISIBLE_MILLIS);
     assert_eq!(summary(&pop(bench, &[])), "slow'");
@@ -120,7 +127,10 @@ fn java_handles_are_valid_while_their_checkpoint_is_in_a_timer() {
     assert_eq!(bench.produce("rmq_sys_REVIVE_LOG_former", 3, JAVA_CHECKPOINT, timer).code, 0);
     let handle = |offset| format!("0 1699999999000 10000 3 0 b 0 {offset}");
     assert_eq!(call_with_handle(bench, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
-    assert_eq!(call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code, 0);
+    assert_eq!(
+        call_with_handle(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code,
+        0
+    );
     for (millis, expected) in [(8_750, ""), (3_000, "left'"), (4_000, "extended'")] {
         wait(bench, millis);
         assert_eq!(summary(&pop(bench, &[])), expected);

@@ -1,6 +1,6 @@
 //! Derived retry topic names that are ambiguous or too long.
 
-use super::admin::{RETRY_DELAY_MILLIS, delete_group, delete_topic, call_ok, pull, send_back};
+use super::admin::{RETRY_DELAY_MILLIS, call_ok, delete_group, delete_topic, pull, send_back};
 use super::*;
 use crate::protocol::body::topic::TopicConfig;
 

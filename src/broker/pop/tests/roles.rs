@@ -12,7 +12,9 @@ use crate::protocol::ids::{BrokerId, QueueOffset};
 /// The broker is a slave with the log that it has; its master is there, or is not.
 fn become_slave(bench: &mut Bench, members: &[i64]) {
     bench.machine.core.turn.set_role(Role::Slave, BrokerId(1));
-    bench.event(Event::MembersUpdated(Members(members.iter().map(|id| (BrokerId(*id), format!("broker-{id}"))).collect())));
+    bench.event(Event::MembersUpdated(Members(
+        members.iter().map(|id| (BrokerId(*id), format!("broker-{id}"))).collect(),
+    )));
 }
 
 #[test]

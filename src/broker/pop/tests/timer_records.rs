@@ -36,7 +36,11 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     ack(bench, &again[0]);
     wait(bench, 3 * INVISIBLE_MILLIS);
     let replay_start = bench.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
-    assert_eq!(replay_start, Some(bench.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1), "no ack is kept");
+    assert_eq!(
+        replay_start,
+        Some(bench.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1),
+        "no ack is kept"
+    );
     restart(bench, false);
     wait(bench, 3_000);
     assert_eq!(summary(&pop(bench, &[])), "");

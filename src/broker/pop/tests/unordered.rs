@@ -94,7 +94,10 @@ fn invalid_requests_are_rejected_with_a_reason() {
     let bench = &mut broker("", &["a"]);
     let mut check = |code, fields: &[(&str, &str)], expected: i32, expected_remark: &str| {
         let Command { code, remark, .. } = call(bench, code, fields);
-        assert!(code == expected && remark.as_ref().unwrap().contains(expected_remark), "{fields:?}: {code} {remark:?}");
+        assert!(
+            code == expected && remark.as_ref().unwrap().contains(expected_remark),
+            "{fields:?}: {code} {remark:?}"
+        );
     };
     check(request::POP_MESSAGE, &[("maxMsgNums", "33")], 29, "32 messages at most");
     check(request::POP_MESSAGE, &[("topic", "u")], 17, "topic[u] not exist");

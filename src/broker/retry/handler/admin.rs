@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::filter::retry::{Discard, RetryOwner, PULL_GROUP_DELETED, has_pull_group};
+use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, has_pull_group};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan;
 use crate::broker::offsets::reset_plan::{QueueReset, ResetTarget};
@@ -60,7 +60,12 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// An operator is about to set these offsets of a group. They are sorted by queue.
-    pub fn before_offset_reset(&mut self, topic_group: &TopicGroup, target: ResetTarget, offsets: &[(QueueId, QueueOffset)]) {
+    pub fn before_offset_reset(
+        &mut self,
+        topic_group: &TopicGroup,
+        target: ResetTarget,
+        offsets: &[(QueueId, QueueOffset)],
+    ) {
         let moves = offsets.iter().map(|&(queue, to)| QueueReset {
             queue,
             from: self.consumer_offset(topic_group, queue).unwrap_or(to),
@@ -70,7 +75,12 @@ impl<'a> RetryTopics<'a> {
         let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
-            self.pops.on_offset_reset(&topic_group.topic, &topic_group.group, queue, if is_skipped { QueueOffset(0) } else { to });
+            self.pops.on_offset_reset(
+                &topic_group.topic,
+                &topic_group.group,
+                queue,
+                if is_skipped { QueueOffset(0) } else { to },
+            );
         }
         if !topic_name::is_retry(&topic_group.topic) {
             skipped.into_iter().for_each(|queues| self.discard_skipped(topic_group, queues));
@@ -90,12 +100,17 @@ impl<'a> RetryTopics<'a> {
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
         // The group may have retries from queues that the topic no longer has, and is not moved in those.
         let readable = self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
-        let covers_all_queues = queues == (0..readable) && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < readable);
+        let covers_all_queues =
+            queues == (0..readable) && self.offsets.queues_of(topic_group).iter().all(|id| id.0 < readable);
         let queues = (!covers_all_queues).then_some(queues);
         for retry_topic in self.pop_retry_topics(topic_group) {
             self.discard_pop_retries(&retry_topic, &topic_group.group, queues.clone());
         }
-        self.discard(&topic_name::retry_topic(&topic_group.group), RetryOwner::Pull(Some(Arc::clone(&topic_group.topic))), queues);
+        self.discard(
+            &topic_name::retry_topic(&topic_group.group),
+            RetryOwner::Pull(Some(Arc::clone(&topic_group.topic))),
+            queues,
+        );
     }
 
     /// A topic is about to be deleted. Returns the topics to delete: as a rule, itself and its POP retry topics.
@@ -172,7 +187,8 @@ impl<'a> RetryTopics<'a> {
 
     /// The POP retry topics of a pair that exist, in both forms. One that a crash has left in the log and not in the table is listed again.
     fn pop_retry_topics(&mut self, topic_group: &TopicGroup) -> Vec<Arc<str>> {
-        let names = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
+        let names =
+            [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&topic_group.topic, &topic_group.group));
         let existing = names.iter().filter_map(|name| {
             let exists =
                 self.catalogue.topics.get(name).is_some() || self.turn.view.queue_range(name, QueueId(0)).max.0 > 0;

@@ -83,7 +83,11 @@ impl Core {
             retry_queue: self.next_queue(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
-            max_reconsume_times: crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings),
+            max_reconsume_times: crate::broker::requests::reconsume_times_max(
+                command,
+                header.max_reconsume_times,
+                &settings,
+            ),
         };
         actions.push(Action::ReadRecord { at: header.offset, then: AfterRecord::SendBack(Box::new(send_back)) });
         Ok(())
@@ -101,8 +105,10 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
     }
     catalogue.check_not_being_deleted(turn, &name)?;
     let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-    let (retry_topic, config) =
-        catalogue.topics.get_or_create(turn.time.wall, &name, send_back.retry_queues, false, sys_flag).ok_or(TOPICS_FULL)?;
+    let (retry_topic, config) = catalogue
+        .topics
+        .get_or_create(turn.time.wall, &name, send_back.retry_queues, false, sys_flag)
+        .ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
     }
@@ -143,7 +149,11 @@ pub(in crate::broker) fn on_send_back_record(
     let (mut topic, mut queue, level) = if is_dead_letter {
         properties::remove(&mut properties, key::DELAY_TIME_LEVEL);
         let topic = dead_letter_topic(catalogue, turn, &send_back.group);
-        (topic.inspect_err(|error| warn_dead_letter_failed(turn, &original_topic, &send_back.group, error))?, QueueId(0), 0)
+        (
+            topic.inspect_err(|error| warn_dead_letter_failed(turn, &original_topic, &send_back.group, error))?,
+            QueueId(0),
+            0,
+        )
     } else {
         let level = send_back.delay_level_for(message.reconsume_times);
         if !topic_name::is_retry(message.topic) {
@@ -172,7 +182,11 @@ pub(in crate::broker) fn on_send_back_record(
     }
     let (to, group) = (send_back.to, Arc::clone(&send_back.group));
     if turn.is_slave() {
-        actions.push(escape(catalogue, copy, AfterEscape::SendBack { to, group, topic: original_topic, is_dead_letter }));
+        actions.push(escape(
+            catalogue,
+            copy,
+            AfterEscape::SendBack { to, group, topic: original_topic, is_dead_letter },
+        ));
         return Ok(());
     }
     // The consumer's offset passes the message next, and may reach the next master sooner than this copy.

@@ -21,7 +21,9 @@ impl ActorHost {
     pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
         let Some(slot) = self.slots.remove(&to) else { return };
         let (client, servers) = (self.resources.client.clone(), (self.resources.name_servers)());
-        let task = async move { slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref())) };
+        let task = async move {
+            slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
+        };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
 }
@@ -31,7 +33,9 @@ async fn fetch_route(client: &Client, servers: &[String], topic: &str) -> Option
     for server in servers {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
         RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-        if let Ok(response @ Command { code: response::SUCCESS, .. }) = client.call(server, command, ROUTE_QUERY_TIMEOUT).await {
+        if let Ok(response @ Command { code: response::SUCCESS, .. }) =
+            client.call(server, command, ROUTE_QUERY_TIMEOUT).await
+        {
             return json::from_java(&response.body.to_bytes()).ok();
         }
     }

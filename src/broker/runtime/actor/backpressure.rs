@@ -11,7 +11,7 @@ use hashbrown::{HashMap, HashSet};
 use super::ActorHost;
 use crate::broker::engine::request::RequestId;
 use crate::broker::engine::scan::Scan;
-use crate::remoting::{OutboundCharge, Connection, ConnectionId, ReadPermit, ReplySlot};
+use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
 
 #[derive(Default)]
 pub(super) struct Backpressure {

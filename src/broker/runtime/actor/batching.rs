@@ -26,7 +26,10 @@ impl RecentConnections {
         self.connection_bits |= 1 << (connection.0 % 64);
         self.requests += 1;
         if self.requests == WINDOW_REQUESTS {
-            *self = RecentConnections { has_many: self.connection_bits.count_ones() >= MANY_CONNECTIONS, ..RecentConnections::default() };
+            *self = RecentConnections {
+                has_many: self.connection_bits.count_ones() >= MANY_CONNECTIONS,
+                ..RecentConnections::default()
+            };
         }
     }
 

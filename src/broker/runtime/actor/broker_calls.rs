@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Inbound, ActorHost};
+use super::{ActorHost, Inbound};
 use crate::broker::engine::action::{AfterCall, AfterEscape};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::acting_master::escape::EscapeRequest;

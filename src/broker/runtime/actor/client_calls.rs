@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Inbound, ActorHost};
+use super::{ActorHost, Inbound};
 use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;

@@ -9,7 +9,7 @@ use crate::broker::ha::controller_mode::{Replica, ReplicaFile};
 use crate::broker::ha::upstream::Upstream;
 use crate::env::Disk;
 use crate::protocol::raft::Term;
-use crate::replication::following::LeaderEndpoint;
+use crate::replication::follower_task::LeaderEndpoint;
 
 impl ActorHost {
     pub(super) fn save_replica_file(&mut self, file: ReplicaFile, path: PathBuf, content: Option<String>) {

@@ -12,7 +12,7 @@ use crate::broker::ha::upstream::Upstream;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::{Envelope, MemberId, Message, Term};
 use crate::raft::{self, HardState};
-use crate::replication::following::LeaderEndpoint;
+use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::link::local::LocalLink;
 
 /// Envelopes taken out of the mailbox at a time.
@@ -75,7 +75,8 @@ impl ActorHost {
             is_changed
         });
         // Tables are fetched where the leader takes requests.
-        let upstream = Upstream { address: request_address.map(|at| at.to_string()), ha_address: address, local_link: None };
+        let upstream =
+            Upstream { address: request_address.map(|at| at.to_string()), ha_address: address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::ActorHost;
 use crate::broker::error::Error;
 use crate::protocol::command::Command;
-use crate::protocol::requests::{Requirement, Port};
+use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::Request;
 
 /// Writes that are remembered.

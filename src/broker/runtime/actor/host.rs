@@ -6,7 +6,7 @@ use super::ActorHost;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
-use crate::broker::engine::machine::{PrePersistHook, Host, LogWrite};
+use crate::broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::command::Command;
@@ -82,7 +82,9 @@ impl Host for ActorHost {
             Action::RegisterTopics => drop(self.resources.registration.send_replace(core.registration_info())),
             Action::SetPresence(presence) => drop(self.resources.presence.send_replace(presence)),
             Action::SetUpstream(upstream) => self.follow_leader(upstream),
-            Action::FollowMember { term, leader, request_address: requests } => self.follow_member(core, term, leader, requests),
+            Action::FollowMember { term, leader, request_address: requests } => {
+                self.follow_member(core, term, leader, requests)
+            }
             Action::FollowMaster { term, master } => self.follow_master(term, master),
             Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),
             Action::SaveRaftState { hard_state: hard } => self.save_raft_state(hard),

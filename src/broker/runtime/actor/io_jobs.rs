@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Inbound, ActorHost};
+use super::{ActorHost, Inbound};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::PrePersistHook;
 use crate::broker::metadata::persistence::ConfigFile;
@@ -15,7 +15,12 @@ use crate::env::mailbox::Sender;
 use crate::env::{Disk, Job};
 
 impl ActorHost {
-    pub(super) fn write_metadata_file(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>) {
+    pub(super) fn write_metadata_file(
+        &mut self,
+        file: ConfigFile,
+        content: Vec<u8>,
+        pre_persist: Option<PrePersistHook>,
+    ) {
         let path = self.resources.config_dir.join(file.file_name());
         let backup = path.with_added_extension("bak");
         let write = move |disk: &dyn Disk| {

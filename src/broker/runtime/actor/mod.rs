@@ -40,9 +40,9 @@ use crate::env::mailbox::{Receiver, Sender, oneshot};
 use crate::env::{Device, Env, Job, PoolShare, let_others_run};
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
-use crate::remoting::{OutboundCharge, Client, Connection, ConnectionId, ReadPermit, ReplySlot};
+use crate::remoting::{Client, Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
 use crate::replication::LinkEvent;
-use crate::replication::following::LeaderEndpoint;
+use crate::replication::follower_task::LeaderEndpoint;
 use crate::replication::sender::LogState;
 use crate::store::{JobDone, ReadResult};
 
@@ -269,7 +269,9 @@ impl Actor {
                 }
                 () = &mut alarm => alarm_deadline = None,
             }
-            if !buffers.requests.is_empty() && (self.host.should_yield_to_batch() || self.host.time_slice.is_exhausted()) {
+            if !buffers.requests.is_empty()
+                && (self.host.should_yield_to_batch() || self.host.time_slice.is_exhausted())
+            {
                 self.host.time_slice.reset();
                 let_others_run().await;
             }
@@ -363,7 +365,8 @@ impl Actor {
             }
             Control::Snapshot(response) => {
                 let (snapshot, cursor) = self.machine.core.begin_snapshot(self.host.now());
-                let (pairs, readers) = (topic_group_count(&self.machine.core.consumption), self.host.resources.readers.clone());
+                let (pairs, readers) =
+                    (topic_group_count(&self.machine.core.consumption), self.host.resources.readers.clone());
                 let _gone = response.send(SnapshotStart { snapshot, cursor, pairs, readers });
             }
             Control::NextMetricsChunk(cursor, response) => drop(response.send(self.machine.core.next_chunk(cursor))),
@@ -405,7 +408,12 @@ impl ActorHost {
         Duration::from_millis(millis).min(SLEEP_MAX)
     }
 
-    fn accept_request(&mut self, MailboxRequest { request, fast_path }: MailboxRequest, send_wait: Duration, inputs: &mut Inputs) {
+    fn accept_request(
+        &mut self,
+        MailboxRequest { request, fast_path }: MailboxRequest,
+        send_wait: Duration,
+        inputs: &mut Inputs,
+    ) {
         if let Some(refusal) = self.fast_failure_response(&request, send_wait) {
             return request.reply.respond(refusal);
         }

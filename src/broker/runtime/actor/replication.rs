@@ -33,10 +33,12 @@ impl ActorHost {
 
     /// Tells links how far the log is, when that has changed, and the container whether there is one to its leader.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
-        let publish_flag = |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);
+        let publish_flag =
+            |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);
         publish_flag(&self.resources.is_following, machine.core.ha.is_following());
         let Core { ha: leadership, schedule, .. } = &machine.core;
-        let is_acting_master = leadership.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
+        let is_acting_master =
+            leadership.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.is_acting_master, is_acting_master);
         let state = machine.log_state();
         if state != self.published {

@@ -9,7 +9,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::store::{ReadMode, ReadError, View, timers};
+use crate::store::{ReadError, ReadMode, View, timers};
 
 /// One search reads at most this many of the newest timers. A message whose copy is older is copied again.
 const TIMERS_MAX: usize = 4_096;

@@ -60,8 +60,13 @@ impl Core {
                 continue;
             }
             let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
-            let timer = unit.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
-            if let (Due::At(due), None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable))) = (due, &timer) {
+            let timer =
+                unit.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
+            if let (
+                Due::At(due),
+                None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
+            ) = (due, &timer)
+            {
                 wait = Some(due);
                 break;
             }
@@ -129,8 +134,14 @@ fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn,
 
 /// The timer that replaces a message whose file retention wants before it can be delivered. A copy in the level's own
 /// queue would start its delay again.
-fn to_replacement_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Option<Result<NewMessage, UndeliveredReason>> {
-    let (now, expiring) = (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+fn to_replacement_timer(
+    catalogue: &Catalogue,
+    turn: &Turn,
+    record: &Bytes,
+    due: Due,
+) -> Option<Result<NewMessage, UndeliveredReason>> {
+    let (now, expiring) =
+        (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
         Due::Now if turn.view.bytes_available_for_pending() > 0 => return None,
         Due::Now => now.wall,
@@ -247,7 +258,8 @@ pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
     let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(UndeliveredReason::Unreadable)?;
     let destination = catalogue.destination_queue(turn, topic, queue, message.physical_offset);
-    let queue = destination.map_err(|_| UndeliveredReason::TopicDeletionPending)?.ok_or(UndeliveredReason::Cancelled)?;
+    let queue =
+        destination.map_err(|_| UndeliveredReason::TopicDeletionPending)?.ok_or(UndeliveredReason::Cancelled)?;
     if is_discarded_retry(catalogue, topic, &message) {
         return Err(UndeliveredReason::Cancelled);
     }
@@ -303,7 +315,8 @@ mod tests {
 
     #[test]
     fn corrupt_delayed_message_is_left_to_the_next_leader() {
-        let table = |in_group: bool| saved_offsets_after_corruption(in_group).split_once("offsetTable").unwrap().1.to_owned();
+        let table =
+            |in_group: bool| saved_offsets_after_corruption(in_group).split_once("offsetTable").unwrap().1.to_owned();
         // Nobody else has what a broker without a group lacks.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }

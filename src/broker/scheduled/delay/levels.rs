@@ -73,7 +73,11 @@ struct Level {
 impl Level {
     fn new(now: Now, delay_millis: Option<i64>) -> Level {
         let ahead = now.wall.0.saturating_sub(now.steady.0);
-        let clocks = VecDeque::from([ClockSample { first_offset: QueueOffset(0), wall_offset_millis: ahead, sampled_at: now.steady }]);
+        let clocks = VecDeque::from([ClockSample {
+            first_offset: QueueOffset(0),
+            wall_offset_millis: ahead,
+            sampled_at: now.steady,
+        }]);
         Level { delay_millis, clock_samples: clocks, ..Level::default() }
     }
 
@@ -91,7 +95,8 @@ impl Level {
         let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_offset_millis));
         let from_sample = self.clock_samples.iter().rfind(|sample| sample.first_offset <= offset).map(to_steady);
         // One that came before: it has waited since then at least.
-        let fallback = self.clock_samples.front().map(|first| to_steady(first).min(first.sampled_at.plus(self.max_wait_millis())));
+        let fallback =
+            self.clock_samples.front().map(|first| to_steady(first).min(first.sampled_at.plus(self.max_wait_millis())));
         Now { wall: due, steady: from_sample.or(fallback).unwrap_or_default() }
     }
 
@@ -109,12 +114,16 @@ impl Level {
         while self.clock_samples.len() > 1 && self.clock_samples.back().is_some_and(|last| last.first_offset > offset) {
             self.clock_samples.pop_back();
         }
-        let is_known = |last: &ClockSample| last.first_offset <= offset && (wall_offset_millis - last.wall_offset_millis).abs() < CLOCK_STEP_MILLIS;
+        let is_known = |last: &ClockSample| {
+            last.first_offset <= offset && (wall_offset_millis - last.wall_offset_millis).abs() < CLOCK_STEP_MILLIS
+        };
         if self.clock_samples.back().is_some_and(is_known) {
             return;
         }
         self.clock_samples.push_back(ClockSample { first_offset: offset, wall_offset_millis, sampled_at: now.steady });
-        while self.clock_samples.len() > CLOCK_SAMPLES_MAX || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable) {
+        while self.clock_samples.len() > CLOCK_SAMPLES_MAX
+            || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable)
+        {
             self.clock_samples.pop_front();
         }
     }
@@ -611,7 +620,12 @@ mod tests {
         let check = |step: i64, expected: [i64; 2]| {
             let mut delays = delays(r#"{"offsetTable":{"1":3,"2":3}}"#);
             let time_at = |steady: i64| Now { wall: Millis(20_000_000 + steady + step), steady: Moment(steady) };
-            delays.on_arrival(Now { wall: Millis(20_000_000), ..at(0) }, QueueId(1), QueueOffset(3), Millis(20_005_000));
+            delays.on_arrival(
+                Now { wall: Millis(20_000_000), ..at(0) },
+                QueueId(1),
+                QueueOffset(3),
+                Millis(20_005_000),
+            );
             delays.on_arrival(time_at(1_000), QueueId(1), QueueOffset(4), time_at(6_000).wall);
             let (mut delivered_at, mut next) = ([0; 2], 0);
             for steady in (1_000..20_000).step_by(100) {

@@ -119,7 +119,11 @@ impl TimerDelivery {
         let now = turn.time.steady;
         let should_query = is_following && turn.view.has_timers();
         let is_time = should_query && self.next_master_query.is_none_or(|at| at <= now);
-        self.next_master_query = if is_time { Some(now.plus(MASTER_QUERY_INTERVAL_MILLIS)) } else { self.next_master_query.filter(|_| should_query) };
+        self.next_master_query = if is_time {
+            Some(now.plus(MASTER_QUERY_INTERVAL_MILLIS))
+        } else {
+            self.next_master_query.filter(|_| should_query)
+        };
         is_time
     }
 

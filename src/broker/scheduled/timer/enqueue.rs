@@ -24,16 +24,24 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
         return Err(Error::TimerDisabled);
     }
     let illegal = |reason: &str| Error::MessageIllegal { reason: format!("timer message illegal, {reason}") };
-    let time = timer_properties.delivery_time(now).ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
+    let time = timer_properties
+        .delivery_time(now)
+        .ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
     if time <= now {
-        return if timer_properties.recalls.is_some() { Err(illegal("what it is to delete is due already")) } else { Ok(None) };
+        return if timer_properties.recalls.is_some() {
+            Err(illegal("what it is to delete is due already"))
+        } else {
+            Ok(None)
+        };
     }
     if time.since(now) > options.delay_max_millis {
         let (delay, max) = (time.since(now), options.delay_max_millis);
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
     }
     let slot = timer::slot_of(time, options.precision_millis);
-    if timer_properties.recalls.is_none() && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok()) {
+    if timer_properties.recalls.is_none()
+        && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok())
+    {
         return Err(Error::TimerCongested { max: options.slot_max });
     }
     Ok(Some(schedule_as_timer(turn, message, time)))

@@ -40,7 +40,8 @@ pub(crate) fn route(
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
-    let mut text = resend::without_stale_properties(turn, header, &client_properties).unwrap_or_else(|| client_properties.into_owned());
+    let mut text = resend::without_stale_properties(turn, header, &client_properties)
+        .unwrap_or_else(|| client_properties.into_owned());
     let directives = Directives::parse(&text);
     if crate::broker::transactions::handler::begins_transaction(header, &directives)? {
         return Err(Error::MessageIllegal { reason: "a batch cannot hold a message of a transaction".to_owned() });

@@ -22,7 +22,7 @@ use crate::broker::metrics::stats::MessageKind;
 use crate::broker::requests::check_requirements;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::send::handler;
-use crate::broker::send::result::{SendReceipt, AppendPosition};
+use crate::broker::send::result::{AppendPosition, SendReceipt};
 use crate::broker::send::unique_ids::UniqueIds;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
@@ -76,9 +76,13 @@ impl PlainSend {
         };
         // Before the header, which other kinds of messages would have read twice.
         let client_properties = command.ext.get(field).unwrap_or_default();
-        let directives = Some(Directives::parse(client_properties)).filter(|directives| needs_no_special_handling(directives, client_properties))?;
+        let directives = Some(Directives::parse(client_properties))
+            .filter(|directives| needs_no_special_handling(directives, client_properties))?;
         let header = SendRequest::decode(&command.ext).ok()?;
-        if header.properties.unwrap_or_default() != client_properties || header.queue_id.0 < 0 || !is_ordinary_topic(header.topic) {
+        if header.properties.unwrap_or_default() != client_properties
+            || header.queue_id.0 < 0
+            || !is_ordinary_topic(header.topic)
+        {
             return None;
         }
         let body = command.body.to_bytes();
@@ -129,7 +133,10 @@ impl PlainSend {
 
 fn needs_no_special_handling(directives: &Directives<'_>, client_properties: &str) -> bool {
     let is_deferred = super::batch::is_deferred(directives);
-    !(is_deferred || directives.has_broker_properties || client_properties.contains(key::PRIORITY) || client_properties.contains(key::LITE_TOPIC))
+    !(is_deferred
+        || directives.has_broker_properties
+        || client_properties.contains(key::PRIORITY)
+        || client_properties.contains(key::LITE_TOPIC))
 }
 
 fn is_ordinary_topic(topic: &str) -> bool {
@@ -178,7 +185,8 @@ impl Core {
         command: &mut Command,
     ) -> Option<AcceptedSend> {
         self.set_time(now);
-        check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write).ok()?;
+        check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write)
+            .ok()?;
         let goal = self.ha.durability_goal(&self.turn, send.waits_for_store).ok()?;
         let (topic, config) = send.topic(&self.metadata, &self.turn)?;
         send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::result::{SendReceipt, AppendPosition};
+use super::result::{AppendPosition, SendReceipt};
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
@@ -26,7 +26,7 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::property_limit;
@@ -98,10 +98,14 @@ impl Core {
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         let was_stored = directives.has_broker_properties;
-        let renewed = was_stored.then(|| super::resend::without_stale_properties(&self.turn, header, client_properties)).flatten();
-        let (client_properties, directives) = renewed.as_deref().map_or((client_properties, directives), |text| (text, Directives::parse(text)));
+        let renewed = was_stored
+            .then(|| super::resend::without_stale_properties(&self.turn, header, client_properties))
+            .flatten();
+        let (client_properties, directives) =
+            renewed.as_deref().map_or((client_properties, directives), |text| (text, Directives::parse(text)));
         let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
-        let mut reported_queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let mut reported_queue =
+            if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = with_capacity_for_broker_properties(&self.turn, client_properties);
         crate::broker::lite::attributes::set_dispatch_queue(&self.turn, config, &mut properties)?;
         let dead_letter_queue = redirect_retry(
@@ -239,7 +243,12 @@ impl Core {
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
         let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
         if pending.batch_topics.is_empty() {
-            self.stats.record_append(self.turn.time.steady, &pending.topic, Some(pending.kind).filter(|_| !is_retry_or_dlq), &appended);
+            self.stats.record_append(
+                self.turn.time.steady,
+                &pending.topic,
+                Some(pending.kind).filter(|_| !is_retry_or_dlq),
+                &appended,
+            );
         } else {
             batch::record_stats(&mut self.stats, &self.turn, &pending.topic, &pending.batch_topics, &appended);
         }
@@ -373,7 +382,8 @@ fn redirect_retry(
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
     let (group, settings) = catalogue.require_group(turn, group)?;
-    let reconsume_times_max = crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
+    let reconsume_times_max =
+        crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);
     if reconsume_times <= reconsume_times_max && !clients.locks.has_active_lock(turn.time.steady, &group) {
         return Ok(None);

@@ -20,9 +20,9 @@ use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::timer::enqueue;
-use crate::broker::send::handler::{check_send, apply_delay_level};
+use crate::broker::send::handler::{apply_delay_level, check_send};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
@@ -65,7 +65,8 @@ impl Core {
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
         }
-        let reported_queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let reported_queue =
+            if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
         apply_delay_level(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
@@ -84,7 +85,13 @@ impl Core {
         enqueue::transform_timer_message(&self.turn, &mut message)?;
         let kind = message_kind(&directives, directives.delay_level);
         let push = push_request(&self.turn, &header, client, message.body.clone());
-        let reply = Box::new(PendingReply { to, queue: reported_queue, kind, waits_for_store: directives.waits_for_store, message });
+        let reply = Box::new(PendingReply {
+            to,
+            queue: reported_queue,
+            kind,
+            waits_for_store: directives.waits_for_store,
+            message,
+        });
         match requester_connection(&self.clients, client_properties) {
             Ok(requester) => actions.push(Action::PushReply { to: requester, command: push, reply }),
             Err(error) => store_reply(&self.ha, &mut self.stats, &self.turn, reply, Err(error), actions),
@@ -102,12 +109,15 @@ impl Core {
     ) {
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => return on_reply_store_failed(&mut self.stats, &self.turn, reply, push_result, &error, actions),
+            Err(error) => {
+                return on_reply_store_failed(&mut self.stats, &self.turn, reply, push_result, &error, actions);
+            }
         };
         self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
         // A failure is told at once: a flush that is late would make a success of it.
         let waits = push_result.is_ok() && !goal.is_immediate();
-        let after = if waits { ResponseGate::Stored { durability: goal, end: appended.end } } else { ResponseGate::Immediate };
+        let after =
+            if waits { ResponseGate::Stored { durability: goal, end: appended.end } } else { ResponseGate::Immediate };
         if !waits {
             self.stats.record_put_latency(elapsed);
         }
@@ -148,7 +158,8 @@ fn store_reply(
     match leadership.durability_goal(turn, reply.waits_for_store) {
         Ok(goal) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
-            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability: goal } });
+            actions
+                .push(Action::Append { messages, then: AfterAppend::Reply { reply, push_result, durability: goal } });
         }
         Err(error) => on_reply_store_failed(stats, turn, &reply, push_result, &error, actions),
     }
@@ -217,7 +228,12 @@ fn push_result(properties: &[u8], response: Result<Command, String>) -> Result<(
 }
 
 /// What the replier is told: whether the asker has the reply, and where it is stored, if it is.
-fn response_to_replier(turn: &Turn, push_result: Result<(), Error>, queue: QueueId, stored: Option<&Appended>) -> Command {
+fn response_to_replier(
+    turn: &Turn,
+    push_result: Result<(), Error>,
+    queue: QueueId,
+    stored: Option<&Appended>,
+) -> Command {
     let mut response = push_result.map_or_else(|error| error.to_response(), |()| ok());
     let id = stored.and_then(|appended| appended.physical.first());
     let id = id.map(|offset| message_id::encode(turn.store_host(), *offset));

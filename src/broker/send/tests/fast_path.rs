@@ -14,7 +14,8 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
 use crate::store::{KeyQuery, ReadMode, Unit};
 
-const COMMON_PROPERTIES: [&str; 7] = ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
+const COMMON_PROPERTIES: [&str; 7] =
+    ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
 const RARE_PROPERTIES: [&str; 8] = [
     "DELAY=2;",
     "DELAY=-1;",
@@ -27,7 +28,10 @@ const RARE_PROPERTIES: [&str; 8] = [
 ];
 
 fn properties() -> impl Strategy<Value = String> {
-    let pairs = prop::collection::vec(prop_oneof![10 => select(&COMMON_PROPERTIES[..]), 1 => select(&RARE_PROPERTIES[..])], 0..5);
+    let pairs = prop::collection::vec(
+        prop_oneof![10 => select(&COMMON_PROPERTIES[..]), 1 => select(&RARE_PROPERTIES[..])],
+        0..5,
+    );
     pairs.prop_map(|pairs| pairs.concat().replace('=', "\u{1}").replace(';', "\u{2}"))
 }
 
@@ -68,7 +72,8 @@ fn store_contents(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) 
     }
     for record in record::records(&log, BodyCrc::Check).map(Result::unwrap) {
         for (key, tag) in [(record.property(key::UNIQ_KEY).unwrap_or("a"), false), ("d", false), ("a", true)] {
-            let query = KeyQuery { topic: record.topic, key, is_tag: tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
+            let query =
+                KeyQuery { topic: record.topic, key, is_tag: tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
             found.push(view.query_key(&query).unwrap().records);
         }
     }

@@ -46,7 +46,11 @@ fn sends_are_validated_as_in_java() {
     let large = "x".repeat(2049);
     let mut check = |topic: &str, changes: &[(&str, &str)], body: &str, code: i32, remark: &str| {
         let response = send(&mut bench, topic, changes, body);
-        assert_eq!((response.code, response.remark.as_deref().unwrap_or_default()), (code, remark), "{topic} {changes:?}");
+        assert_eq!(
+            (response.code, response.remark.as_deref().unwrap_or_default()),
+            (code, remark),
+            "{topic} {changes:?}"
+        );
     };
     check("t", &[], "x", 0, "");
     check(
@@ -251,8 +255,11 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     let stats = bench.ask(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
     assert_eq!(stats.code, 0);
     let snapshot = bench.snapshot();
-    let of_group: Vec<_> =
-        snapshot.outgoing.iter().map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead_lettered)).collect();
+    let of_group: Vec<_> = snapshot
+        .outgoing
+        .iter()
+        .map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead_lettered))
+        .collect();
     assert_eq!(of_group, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
     let stored = snapshot.incoming.iter().filter(|counts| counts.messages > 0);
     let kinds: Vec<_> = stored.map(|counts| (&*counts.topic, counts.kind.as_str())).collect();

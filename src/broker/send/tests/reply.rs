@@ -42,14 +42,18 @@ fn the_requester_receives_the_reply() {
     assert_eq!((to, command.code, command.body.to_bytes().as_ref()), (ConnectionId(2), 326, &b"yes"[..]));
     let header = PushReplyRequest::decode(&command.ext).unwrap();
     let client_properties = header.properties.unwrap();
-    let values = ["CORRELATION_ID", "REPLY_TO_CLIENT", "PUSH_REPLY_TIME"].map(|name| properties::get(client_properties, name));
+    let values =
+        ["CORRELATION_ID", "REPLY_TO_CLIENT", "PUSH_REPLY_TIME"].map(|name| properties::get(client_properties, name));
     assert_eq!(values, [Some("7"), Some("client-2"), Some(START.0.to_string().as_str())]);
     let expected = (TOPIC, "127.0.0.1:40001", "127.0.0.1:10911", START);
     assert_eq!((header.topic, header.born_host, header.store_host, header.store_timestamp), expected);
     assert_eq!((bench.answer(id), stored_count(&bench)), (None, 0));
     bench.event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
     let response = bench.answer(id).unwrap();
-    assert_eq!((response.code, response.ext.get("queueId"), response.ext.get("queueOffset")), (0, Some("0"), Some("0")));
+    assert_eq!(
+        (response.code, response.ext.get("queueId"), response.ext.get("queueOffset")),
+        (0, Some("0"), Some("0"))
+    );
     assert_eq!(response.ext.get("msgId").map(str::len), Some(32));
     assert_eq!(stored_count(&bench), 1);
 }

@@ -1,6 +1,6 @@
 //! A commit or rollback stays in force in whatever state it arrives, and repeating it changes nothing.
 
-use super::{COMMIT, HalfReceipt, ROLLBACK, CHECK_INTERVAL, collect_checks, end, prepare, resume, end_request};
+use super::{CHECK_INTERVAL, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bench, bodies, expire_first_file};

@@ -115,7 +115,8 @@ fn restart(bench: &mut Bench, added: Vec<NewMessage>, from: i64) {
             .unwrap();
     }
     let config = Arc::clone(&bench.machine.core.turn.config);
-    bench.machine.core = Core::new(config, bench.machine.store.view(), &LoadedMetadata::default(), bench.now, 8).unwrap();
+    bench.machine.core =
+        Core::new(config, bench.machine.store.view(), &LoadedMetadata::default(), bench.now, 8).unwrap();
     bench.commit(HALVES, GROUP, from);
 }
 
@@ -159,7 +160,10 @@ fn mismatched_end_request_changes_nothing() {
     ];
     assert_eq!(wrong.map(|fields| response_code(&mut bench, end_request(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
     assert_eq!(resume(&mut bench, PhysicalOffset(0)), 1);
-    assert_eq!((ids(&collect_checks(&mut bench, CHECK_INTERVAL)), bodies(&bench, "t")), ("a".to_owned(), String::new()));
+    assert_eq!(
+        (ids(&collect_checks(&mut bench, CHECK_INTERVAL)), bodies(&bench, "t")),
+        ("a".to_owned(), String::new())
+    );
 }
 
 #[test]

@@ -13,16 +13,16 @@
 //! is sent when it has ended, so changes of many topics join into few registrations, and a NameServer that hangs delays nobody
 //! but itself.
 
-mod enrolment;
 mod members;
+mod state;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use self::enrolment::RegistrationState;
+use self::state::RegistrationState;
 use super::calls::EncodedBody;
-use super::{Membership, NameServerStatus, Registration, DuplicateMaster};
+use super::{DuplicateMaster, Membership, NameServerStatus, Registration};
 use crate::broker::{Members, Upstream};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
@@ -307,7 +307,9 @@ impl RegistrationPlan {
                 let (response, error) = match outcome {
                     Outcome::Members(members) => (Some(members), None),
                     Outcome::Refused(error) | Outcome::Unreachable(error) => (None, Some(error)),
-                    Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::DuplicateMaster(_) => (None, None),
+                    Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::DuplicateMaster(_) => {
+                        (None, None)
+                    }
                 };
                 let first_failure = state.member_poll.complete(response);
                 self.merge_members(identity);
@@ -328,8 +330,12 @@ impl RegistrationPlan {
             self.duplicates.insert(identity.clone(), duplicate.clone());
         }
         match outcome {
-            Outcome::Done | Outcome::Master(_) if kind == CallKind::Register && !was_registered => Some(LogEvent::Registered),
-            Outcome::Refused(error) | Outcome::DuplicateMaster(DuplicateMaster { reason: error, .. }) | Outcome::Unreachable(error)
+            Outcome::Done | Outcome::Master(_) if kind == CallKind::Register && !was_registered => {
+                Some(LogEvent::Registered)
+            }
+            Outcome::Refused(error)
+            | Outcome::DuplicateMaster(DuplicateMaster { reason: error, .. })
+            | Outcome::Unreachable(error)
                 if !had_failed =>
             {
                 Some(LogEvent::Failed(error))

@@ -8,7 +8,7 @@
 //!
 //! Invariant: where the plain reader gives a command, the tolerant one gives the same (a property test).
 
-mod plain;
+mod fast_path;
 mod tolerant;
 
 use bytes::{BufMut, BytesMut};
@@ -18,7 +18,7 @@ use crate::protocol::codes::language;
 use crate::protocol::command::Command;
 
 pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
-    plain::decode(header).map_or_else(|| tolerant::decode(header), Ok)
+    fast_path::decode(header).map_or_else(|| tolerant::decode(header), Ok)
 }
 
 /// Bytes of a header without fields and remark, and of the quotes, colon and comma of a field.
@@ -119,7 +119,7 @@ mod tests {
 
     /// Both readers; whether the plain one took it.
     fn check(header: &[u8]) -> bool {
-        match plain::decode(header) {
+        match fast_path::decode(header) {
             Some(command) => {
                 assert_eq!(Ok(command), tolerant::decode(header), "{}", String::from_utf8_lossy(header));
                 true

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::env::{Env, OpenMode, ChildProcess, TemporaryDir, claim_port};
+use crate::env::{ChildProcess, Env, OpenMode, TemporaryDir, claim_port};
 use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command as Request;
@@ -35,7 +35,8 @@ pub(super) enum DeploymentKind {
 }
 
 impl DeploymentKind {
-    pub(super) const ALL: [DeploymentKind; 3] = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach, DeploymentKind::JavaContainer];
+    pub(super) const ALL: [DeploymentKind; 3] =
+        [DeploymentKind::OneProcess, DeploymentKind::ProcessEach, DeploymentKind::JavaContainer];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -105,13 +106,21 @@ impl Brokers {
         let namesrv_port = port()?;
         let namesrv = format!("127.0.0.1:{namesrv_port}");
         let file = write_file(env, &path, "namesrv.toml", &deployment::namesrv(port()?, namesrv_port, &path))?;
-        let namesrv_program = ChildProcess::start(&mut mqcontainer_command(plan.program, &file), &path.join("namesrv.log"));
+        let namesrv_program =
+            ChildProcess::start(&mut mqcontainer_command(plan.program, &file), &path.join("namesrv.log"));
         let namesrv_program = namesrv_program.map_err(Error::Start)?;
         let (mut confs, mut addresses) = (Vec::new(), Vec::new());
         for id in 0..plan.brokers {
             let (name, port) = (format!("broker-{id}"), port()?);
             let store = path.join(&name);
-            let broker = deployment::Broker { name: &name, id: 0, port, namesrv: &namesrv, store: &store, extra_lines: FILE_SIZE_CONF };
+            let broker = deployment::Broker {
+                name: &name,
+                id: 0,
+                port,
+                namesrv: &namesrv,
+                store: &store,
+                extra_lines: FILE_SIZE_CONF,
+            };
             confs.push(write_file(env, &path, &format!("{name}.conf"), &broker.conf())?);
             addresses.push(format!("127.0.0.1:{port}"));
         }

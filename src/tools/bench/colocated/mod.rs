@@ -16,9 +16,9 @@
 //! `outcome`, `page` and `picture` are pure.
 
 mod brokers;
-mod outcome;
-mod page;
-mod picture;
+mod chart;
+mod markdown;
+mod results;
 mod trial;
 
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ use super::machine::{self, Machine};
 use super::run::{date, print};
 use crate::env::{Env, raise_file_limit};
 use brokers::{DeploymentKind, Ports, java_class_path};
-use outcome::{Report, Sample};
+use results::{Report, Sample};
 use trial::Trial;
 
 /// A run that breaks off in the middle of a full disk says little; most is written by saturated brokers.
@@ -109,7 +109,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         failures,
         samples,
     };
-    let markdown = page::render(&report);
+    let markdown = markdown::render(&report);
     print(&markdown);
     if let Some(dir) = &arguments.output {
         write(env, dir, &report, &markdown)?;
@@ -152,9 +152,7 @@ fn check_output(env: &Env, dir: &Path) -> Result<(), Error> {
         Some(path) => {
             Err(Error::Arguments(format!("{} is there: name another folder, or remove it first", path.display())))
         }
-        None => {
-            env.disk.create_dir(dir).map_err(|source| Error::Write { path: dir.display().to_string(), source })
-        }
+        None => env.disk.create_dir(dir).map_err(|source| Error::Write { path: dir.display().to_string(), source }),
     }
 }
 
@@ -171,7 +169,7 @@ fn check_space(env: &Env, quick: bool) -> Result<(), Error> {
 
 fn write(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), Error> {
     let json = serde_json::to_string_pretty(report).unwrap_or_default() + "\n";
-    for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &picture::svg(report)]) {
+    for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &chart::svg(report)]) {
         let path = dir.join(name);
         let failed = |source| Error::Write { path: path.display().to_string(), source };
         env.disk.replace(&path, content.as_bytes(), None).map_err(failed)?;
@@ -193,6 +191,9 @@ mod tests {
     #[test]
     fn the_recorded_command_omits_directories() {
         let typed = ["/home/me/bin/mqcontainer", "bench", "colocated", "--java", "/opt/me/rocketmq/"];
-        assert_eq!(sanitized_command(typed.map(str::to_owned).into_iter()), "mqcontainer bench colocated --java rocketmq");
+        assert_eq!(
+            sanitized_command(typed.map(str::to_owned).into_iter()),
+            "mqcontainer bench colocated --java rocketmq"
+        );
     }
 }

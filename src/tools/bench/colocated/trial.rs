@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, Plan, Ports, call_once};
-use super::outcome::{BenchMetric, HOSTED_RATE, Sample, Step, is_hosted};
+use super::results::{BenchMetric, HOSTED_RATE, Sample, Step, is_hosted};
 use crate::env::Env;
 use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
 use crate::tools::bench::Error;
-use crate::tools::bench::arguments::{Mode, Pids, SendArguments, CommonArguments, SizeRange, Warmup, Workload};
+use crate::tools::bench::arguments::{CommonArguments, Mode, Pids, SendArguments, SizeRange, Warmup, Workload};
 use crate::tools::bench::cluster::TargetQueue;
 use crate::tools::bench::message::{RequestBuilder, RequestShape, SendTimes};
 use crate::tools::bench::report::Report;
@@ -56,7 +56,12 @@ struct Load<'a> {
 
 impl Trial<'_> {
     /// Brokers of ours: from their start to their stop.
-    pub(super) async fn native_round(&self, kind: DeploymentKind, round: u32, samples: &mut Vec<Sample>) -> Result<(), Error> {
+    pub(super) async fn native_round(
+        &self,
+        kind: DeploymentKind,
+        round: u32,
+        samples: &mut Vec<Sample>,
+    ) -> Result<(), Error> {
         let mut record = |step, metrics| samples.push(Sample { kind, round, step, figures: metrics });
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
         self.measure_loads(&brokers, &mut record).await?;
@@ -66,7 +71,11 @@ impl Trial<'_> {
     }
 
     /// More and more brokers.
-    async fn measure_capacity(&self, kind: DeploymentKind, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
+    async fn measure_capacity(
+        &self,
+        kind: DeploymentKind,
+        record: &mut impl FnMut(Step, MetricValues),
+    ) -> Result<(), Error> {
         for brokers in &self.arguments.hosts {
             let (step, metrics) = (Step::Hosts(*brokers), self.measure_broker_count(kind, *brokers).await);
             // Brokers that do not start are not hosted, and a step without figures says so.
@@ -124,7 +133,11 @@ impl Trial<'_> {
         let light = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.full_load() };
         record(Step::Alone, metrics_from_report(&self.send(brokers, light).await?));
         record(Step::Full, metrics_from_report(&self.send(brokers, self.full_load()).await?));
-        let heavy = Load { broker: Some("broker-1"), duration: light.duration + self.pick_duration(NEIGHBOUR_OVERRUN), ..self.full_load() };
+        let heavy = Load {
+            broker: Some("broker-1"),
+            duration: light.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
+            ..self.full_load()
+        };
         let (beside, saturated) = tokio::join!(self.send(brokers, light), self.send(brokers, heavy));
         record(Step::Beside, with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)));
         Ok(())
@@ -179,7 +192,8 @@ impl Trial<'_> {
             };
             while !self.accepts_sends(&target).await {
                 if self.env.clock.monotonic().saturating_sub(started_at) > RECOVERY_TIMEOUT {
-                    let text = format!("{} takes no message {RECOVERY_TIMEOUT:?} after its process died", target.broker);
+                    let text =
+                        format!("{} takes no message {RECOVERY_TIMEOUT:?} after its process died", target.broker);
                     return Err(Error::Start(std::io::Error::other(text)));
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -207,7 +221,8 @@ type MetricValues = BTreeMap<BenchMetric, f64>;
 fn metrics_from_report(report: &Report) -> MetricValues {
     let result = &report.result;
     let failed = result.errors.values().sum::<u64>();
-    let mut metrics: MetricValues = [(BenchMetric::MessagesPerS, result.messages_per_s), (BenchMetric::Failed, failed as f64)].into();
+    let mut metrics: MetricValues =
+        [(BenchMetric::MessagesPerS, result.messages_per_s), (BenchMetric::Failed, failed as f64)].into();
     metrics.extend(result.latency.as_ref().map(|latency| (BenchMetric::P99Ms, latency.p99_us as f64 / 1e3)));
     if let Some(server) = &report.server {
         metrics.insert(BenchMetric::Cores, server.cpu_s / result.elapsed_s);
@@ -219,7 +234,8 @@ fn metrics_from_report(report: &Report) -> MetricValues {
 
 /// The figures of a broker; what failed at its neighbour has failed too.
 fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> MetricValues {
-    *metrics.entry(BenchMetric::Failed).or_default() += neighbour.get(&BenchMetric::Failed).copied().unwrap_or_default();
+    *metrics.entry(BenchMetric::Failed).or_default() +=
+        neighbour.get(&BenchMetric::Failed).copied().unwrap_or_default();
     metrics
 }
 
@@ -227,7 +243,7 @@ fn with_failures_of(mut metrics: MetricValues, neighbour: &MetricValues) -> Metr
 mod tests {
     use std::sync::Arc;
 
-    use super::super::outcome::tests::report;
+    use super::super::results::tests::report;
     use super::*;
     use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 

@@ -47,7 +47,8 @@ impl Group {
         let text = format!("listenPort={PORT}\nkvConfigPath={}/kvConfig.json\n", path.display());
         let mut name_server = Member::from_conf(path, "namesrv", &text, (test_host, PORT))?;
         name_server.start()?;
-        let hosts: Vec<NetworkHost> = (0..PROCESSES).map(|process| network.network_host(Group::host(process))).collect();
+        let hosts: Vec<NetworkHost> =
+            (0..PROCESSES).map(|process| network.network_host(Group::host(process))).collect();
         let controllers: Vec<String> = hosts[BROKERS..].iter().map(|host| format!("{}:{PORT}", host.ip)).collect();
         let java_class_path = std::env::var("FAULTS_JAVA").ok();
         let extra_settings = if java_class_path.is_some() { JAVA_BROKER_SETTINGS } else { "" };
@@ -86,7 +87,9 @@ impl Group {
     pub async fn wait_until_healthy(&self, leader_watcher: &LeaderWatcher) -> (usize, usize) {
         let started = Instant::now();
         loop {
-            if let Ok(Some(roles)) = tokio::time::timeout(Duration::from_secs(1), self.current_roles(leader_watcher)).await {
+            if let Ok(Some(roles)) =
+                tokio::time::timeout(Duration::from_secs(1), self.current_roles(leader_watcher)).await
+            {
                 return roles;
             }
             assert!(started.elapsed() < scaled_for_java(DEADLINE), "the group is still not whole");
@@ -162,7 +165,8 @@ fn broker_config(store: &Path, NetworkHost { ip, .. }: NetworkHost, namesrv: &st
 }
 
 fn controller_config(store: &Path, index: usize, controllers: &[String]) -> String {
-    let peers: Vec<String> = controllers.iter().enumerate().map(|(index, address)| format!("n{index}-{address}")).collect();
+    let peers: Vec<String> =
+        controllers.iter().enumerate().map(|(index, address)| format!("n{index}-{address}")).collect();
     format!(
         "controllerDLegerGroup=controllers\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{index}\ncontrollerStorePath={}\n",
         peers.join(";"),

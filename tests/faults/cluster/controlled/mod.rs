@@ -18,10 +18,10 @@ use tokio::task::block_in_place;
 use crate::cluster::dledger::clients::{Clients, LeaderWatcher};
 use crate::cluster::dledger::history::History;
 use crate::cluster::dledger::{assert_history_clean, plan, report_history};
-use crate::cluster::network::{Host, Network, LinkCondition};
-use crate::draws::SeededRng;
+use crate::cluster::network::{Host, LinkCondition, Network};
+use crate::namespaces;
+use crate::rng::SeededRng;
 use crate::support::{DEADLINE, Outcome};
-use crate::world;
 use group::{Group, PROCESSES};
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ fn processes() -> Outcome<()> {
         ("master-stop", FaultKind::Stopped, false),
         ("master-suspend", FaultKind::Suspended, false),
     ];
-    world::run_isolated("faults::cluster::controlled::processes", || faults_under_load(&faults))
+    namespaces::run_isolated("faults::cluster::controlled::processes", || faults_under_load(&faults))
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn network() -> Outcome<()> {
         ("master-deaf", FaultKind::InboundBlocked, false),
         ("master-and-controller-isolation", FaultKind::Isolated, true),
     ];
-    world::run_isolated("faults::cluster::controlled::network", || faults_under_load(&faults))
+    namespaces::run_isolated("faults::cluster::controlled::network", || faults_under_load(&faults))
 }
 
 fn faults_under_load(fault_types: &[Fault]) -> Outcome<()> {

@@ -9,8 +9,8 @@ use mqcontainer::remoting::CallError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::history::{SendOutcome, History};
-use crate::draws::SeededRng;
+use super::history::{History, SendOutcome};
+use crate::rng::SeededRng;
 use crate::support::{DEADLINE, Outcome, Peer, Refused};
 
 /// Each has a topic, and sends its messages one after the other.
@@ -77,7 +77,11 @@ impl LeaderWatcher {
     /// It goes on until the runtime ends.
     pub fn start(addresses: Vec<String>) -> LeaderWatcher {
         let count = addresses.len();
-        let claims = watch::Sender::new(LeaderClaims { reachable: vec![false; count], claim_order: vec![None; count], claim_count: 0 });
+        let claims = watch::Sender::new(LeaderClaims {
+            reachable: vec![false; count],
+            claim_order: vec![None; count],
+            claim_count: 0,
+        });
         let leader_watcher = LeaderWatcher { addresses: addresses.into(), claims };
         for member in 0..count {
             tokio::spawn(leader_watcher.clone().poll_member(member));
@@ -88,7 +92,10 @@ impl LeaderWatcher {
     async fn poll_member(self, member: usize) {
         let (peer, address) = (Peer::new(), &self.addresses[member]);
         loop {
-            let response = tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), peer.ha_status(address)).await.ok().and_then(Result::ok);
+            let response = tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), peer.ha_status(address))
+                .await
+                .ok()
+                .and_then(Result::ok);
             if response.is_none() {
                 peer.hang_up(address);
             }
@@ -275,7 +282,10 @@ impl Consumer {
                 tokio::time::sleep(scaled_for_java(POLL_INTERVAL)).await;
             }
         };
-        assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "queues end before what was accepted: {last_offsets:?}");
+        assert!(
+            tokio::time::timeout(DEADLINE, reading).await.is_ok(),
+            "queues end before what was accepted: {last_offsets:?}"
+        );
     }
 
     /// What is new in each topic, at whoever leads.
@@ -283,7 +293,9 @@ impl Consumer {
         let address = &self.leader_watcher.addresses[self.leader_watcher.leader().await];
         for index in 0..self.received.len() {
             let from = QueueOffset(self.received[index].len() as i64);
-            let pulled = tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), self.peer.pull(address, &topic(index), from)).await;
+            let pulled =
+                tokio::time::timeout(scaled_for_java(PROBE_TIMEOUT), self.peer.pull(address, &topic(index), from))
+                    .await;
             let bodies = match pulled {
                 Ok(Ok(bodies)) => bodies,
                 // A topic that nobody has sent to yet, a member that is behind.
@@ -294,7 +306,12 @@ impl Consumer {
                 let mut fields = body.split(' ');
                 let (value, sent_at) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
                 if let Some(history) = &self.history {
-                    history.record_received(PRODUCERS, value, &sharding_key(index), sent_at.parse().unwrap_or_else(|_| now_millis()));
+                    history.record_received(
+                        PRODUCERS,
+                        value,
+                        &sharding_key(index),
+                        sent_at.parse().unwrap_or_else(|_| now_millis()),
+                    );
                 }
                 self.received[index].push(value.to_owned());
             }

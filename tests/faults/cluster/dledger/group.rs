@@ -86,7 +86,9 @@ impl Group {
                     let (_, metrics) = support::get(SocketAddr::from((host.ip, *metrics_port)), "/metrics").await?;
                     streams += usize::from(metrics.contains("mqcontainer_members_streams 2"));
                 }
-                Outcome::Ok(leader_watcher.all_reachable_with_one_leader() && (caught_up, streams) == (MEMBERS - 1, MEMBERS))
+                Outcome::Ok(
+                    leader_watcher.all_reachable_with_one_leader() && (caught_up, streams) == (MEMBERS - 1, MEMBERS),
+                )
             };
             matches!(tokio::time::timeout(Duration::from_secs(1), is_healthy).await, Ok(Ok(true)))
         })

@@ -95,7 +95,14 @@ impl History {
     }
 
     /// What became of it.
-    pub fn record_outcome(&self, client: usize, value: usize, key: &str, started_at: i64, (outcome, reason): (SendOutcome, &str)) {
+    pub fn record_outcome(
+        &self,
+        client: usize,
+        value: usize,
+        key: &str,
+        started_at: i64,
+        (outcome, reason): (SendOutcome, &str),
+    ) {
         let result = match outcome {
             SendOutcome::Success => "SUCCESS",
             SendOutcome::Failure => "FAILURE",
@@ -107,14 +114,17 @@ impl History {
         });
         if outcome == SendOutcome::Success {
             self.accepted.send_modify(|accepted| {
-                *accepted = AcceptedSends { count: accepted.count + 1, latest_start: accepted.latest_start.max(started_at) }
+                *accepted =
+                    AcceptedSends { count: accepted.count + 1, latest_start: accepted.latest_start.max(started_at) }
             });
         }
     }
 
     /// A consumer has a message that was sent at that time.
     pub fn record_received(&self, client: usize, value: &str, key: &str, sent_at: i64) {
-        self.write(|at| format!("{client}\tdequeue\tRESPONSE\tSUCCESS\t{value}\t{key}\t{at}\t0\tnull\t{}", at - sent_at));
+        self.write(|at| {
+            format!("{client}\tdequeue\tRESPONSE\tSUCCESS\t{value}\t{key}\t{at}\t0\tnull\t{}", at - sent_at)
+        });
     }
 
     /// Something is done to the group, or undone; returns when.
@@ -168,12 +178,14 @@ fn history_lines_round_trip() -> Outcome<()> {
     let lines: Vec<Option<HistoryLine>> = text.lines().map(HistoryLine::parse).collect();
     let (value, key) = ("17", "shardingKey3");
     assert_eq!(lines[0], Some(HistoryLine::SendRequested { value }));
-    let is_sent =
-        |line| matches!(line, Some(HistoryLine::SendCompleted { value: "17", outcome: SendOutcome::Unknown, at, .. }) if at >= started_at);
+    let is_sent = |line| matches!(line, Some(HistoryLine::SendCompleted { value: "17", outcome: SendOutcome::Unknown, at, .. }) if at >= started_at);
     assert!(is_sent(lines[1]), "{text}");
     assert_eq!(
         lines[2..],
-        [Some(HistoryLine::Received { value, key }), Some(HistoryLine::Fault { name: "leader-kill", is_start: true, at })]
+        [
+            Some(HistoryLine::Received { value, key }),
+            Some(HistoryLine::Fault { name: "leader-kill", is_start: true, at })
+        ]
     );
     assert_eq!(HistoryLine::parse("3\tenqueue\tRESPONSE\tMAYBE\t17\tshardingKey3\t1\t1\tnull\t0"), None);
     Ok(())

@@ -12,10 +12,10 @@
 //! there, `FAULTS_LOG=info` shows what the processes say; `CRASH_SEED` repeats a run's draws.
 
 pub mod clients;
+mod delivery_report;
 mod group;
 pub mod history;
 mod pauses;
-mod verdict;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -25,16 +25,16 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use tokio::task::block_in_place;
 
-use crate::cluster::network::{Host, Network, LinkCondition};
+use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::disk;
-use crate::draws::SeededRng;
+use crate::namespaces;
+use crate::rng::SeededRng;
 use crate::support::{DEADLINE, Outcome};
-use crate::world;
 use clients::{Clients, LeaderWatcher};
+use delivery_report::DeliveryReport;
 use group::{Group, MEMBERS};
 use history::{History, HistoryLine};
 use pauses::Pauses;
-use verdict::DeliveryReport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -95,14 +95,14 @@ impl Fault {
 
 #[test]
 fn processes_and_network() -> Outcome<()> {
-    world::run_isolated("faults::cluster::dledger::processes_and_network", || {
+    namespaces::run_isolated("faults::cluster::dledger::processes_and_network", || {
         faults_under_load(&PROCESS_AND_NETWORK_FAULTS, |_| Ok(()))
     })
 }
 
 #[test]
 fn full_disks() -> Outcome<()> {
-    world::run_isolated("faults::cluster::dledger::full_disks", || {
+    namespaces::run_isolated("faults::cluster::dledger::full_disks", || {
         faults_under_load(&[Fault::DiskFull], |dir| disk::mount(dir, "512m"))
     })
 }
@@ -128,7 +128,12 @@ fn faults_under_load(kinds: &[Fault], prepare: impl Fn(&Path) -> Outcome<()>) ->
 }
 
 /// As many of each kind as the environment wants, in an order of their own.
-pub fn plan<F: Copy>(kinds: &[F], name_of: fn(F) -> &'static str, default_count: usize, rng: &mut SeededRng) -> Outcome<Vec<F>> {
+pub fn plan<F: Copy>(
+    kinds: &[F],
+    name_of: fn(F) -> &'static str,
+    default_count: usize,
+    rng: &mut SeededRng,
+) -> Outcome<Vec<F>> {
     let count = std::env::var("FAULTS").map_or(Ok(default_count), |count| count.parse())?;
     let only = std::env::var("FAULTS_ONLY").unwrap_or_default();
     let is_wanted = |fault: &&F| only.is_empty() || only.split(',').any(|name| name == name_of(**fault));

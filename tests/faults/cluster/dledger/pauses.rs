@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result};
 
-use super::history::{SendOutcome, HistoryLine};
+use super::history::{HistoryLine, SendOutcome};
 
 /// Longest times without an accepted send, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,14 +52,21 @@ impl Pauses {
                 }
                 HistoryLine::Fault { name, is_start: true, at } => {
                     pauses.finish_fault(current.take());
-                    current = Some(CurrentFault { name: name.to_owned(), started_at: at, ended_at: None, pause: Pause::default() });
+                    current = Some(CurrentFault {
+                        name: name.to_owned(),
+                        started_at: at,
+                        ended_at: None,
+                        pause: Pause::default(),
+                    });
                 }
                 HistoryLine::Fault { is_start: false, at, .. } => {
                     if let Some(current) = &mut current {
                         current.ended_at = Some(at);
                     }
                 }
-                HistoryLine::SendRequested { .. } | HistoryLine::SendCompleted { .. } | HistoryLine::Received { .. } => {}
+                HistoryLine::SendRequested { .. }
+                | HistoryLine::SendCompleted { .. }
+                | HistoryLine::Received { .. } => {}
             }
         }
         pauses.finish_fault(current);

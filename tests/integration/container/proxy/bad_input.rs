@@ -48,7 +48,10 @@ async fn invalid_messages_are_rejected_and_not_stored() {
         (Code::IllegalLiteTopic, with_system(|system| system.lite_topic = Some("a%b".into()))),
         (Code::IllegalMessageId, with_system(|system| system.message_id = " ".into())),
         (Code::IllegalMessageId, with_system(|system| system.message_id = "a\u{2}DELAY\u{1}3".into())),
-        (Code::IllegalDeliveryTime, with_system(|system| system.delivery_timestamp = Some(now().plus(25 * HOUR).into()))),
+        (
+            Code::IllegalDeliveryTime,
+            with_system(|system| system.delivery_timestamp = Some(now().plus(25 * HOUR).into())),
+        ),
         (
             Code::IllegalDeliveryTime,
             with_system(|system| system.delivery_timestamp.get_or_insert_default().seconds = i64::MAX),
@@ -59,7 +62,10 @@ async fn invalid_messages_are_rejected_and_not_stored() {
         ),
         (Code::BadRequest, with_system(|system| system.trace_context = Some("a\u{2}".into()))),
         (Code::MessagePropertyConflictWithType, with_system(|system| system.message_group = Some("g".into()))),
-        (Code::MessagePropertyConflictWithType, with_system(|system| system.set_message_type(MessageType::Transaction))),
+        (
+            Code::MessagePropertyConflictWithType,
+            with_system(|system| system.set_message_type(MessageType::Transaction)),
+        ),
     ];
     let batches = [
         (Code::MessageCorrupted, vec![]),
@@ -119,14 +125,19 @@ async fn invalid_receipt_handles_and_ids_are_rejected() {
             client.call("ChangeInvisibleDuration", &change_invisible_request(receipt, 1)).await;
         assert_eq!((changed.status.unwrap().code(), &*changed.receipt_handle), (Code::InvalidReceiptHandle, receipt));
     }
-    assert_eq!(client.call_for_code("ChangeInvisibleDuration", &change_invisible_request(&receipt_for("b0"), -1)).await, Code::IllegalInvisibleTime);
+    assert_eq!(
+        client.call_for_code("ChangeInvisibleDuration", &change_invisible_request(&receipt_for("b0"), -1)).await,
+        Code::IllegalInvisibleTime
+    );
     assert_eq!(
         client.call_for_code("ForwardMessageToDeadLetterQueue", &dead_letter_request(&receipt_for("b0"))).await,
         Code::InvalidReceiptHandle
     );
     for id in ["", "unknown"] {
         assert_eq!(
-            client.call_for_code("EndTransaction", &end_transaction_request("m", id, TransactionResolution::Commit)).await,
+            client
+                .call_for_code("EndTransaction", &end_transaction_request("m", id, TransactionResolution::Commit))
+                .await,
             Code::InvalidTransactionId
         );
     }

@@ -107,7 +107,8 @@ impl Client {
 
     /// Whether no message comes for so long.
     pub async fn finds_nothing(&self, millis: i64) -> bool {
-        let request = ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
+        let request =
+            ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
         self.receive(&request).await.0 == Code::MessageNotFound
     }
 
@@ -281,7 +282,11 @@ pub fn dead_letter_request(receipt: &str) -> ForwardMessageToDeadLetterQueueRequ
     }
 }
 
-pub fn end_transaction_request(message_id: &str, transaction_id: &str, resolution: TransactionResolution) -> EndTransactionRequest {
+pub fn end_transaction_request(
+    message_id: &str,
+    transaction_id: &str,
+    resolution: TransactionResolution,
+) -> EndTransactionRequest {
     EndTransactionRequest {
         topic: Some(TOPIC.into()),
         message_id: message_id.to_owned(),

@@ -39,7 +39,8 @@ async fn a_message_arrives_unchanged_through_an_in_process_broker() {
         ..system_properties(&sent).clone()
     };
     assert_eq!(received, Message { system_properties: Some(expected), ..sent });
-    let acks: AckMessageResponse = client.call("AckMessage", &ack(&[system_properties(&received).receipt_handle(), "wrong"])).await;
+    let acks: AckMessageResponse =
+        client.call("AckMessage", &ack(&[system_properties(&received).receipt_handle(), "wrong"])).await;
     let codes: Vec<Code> =
         acks.entries.iter().flat_map(|entry| &entry.status).chain(&acks.status).map(Status::code).collect();
     assert_eq!(codes, [Code::Ok, Code::InvalidReceiptHandle, Code::MultipleResults]);
@@ -55,7 +56,10 @@ async fn a_body_compressed_by_a_remoting_producer_arrives_decompressed() {
     command.ext.set("f", 0x301);
     cluster.call_all_brokers(command).await;
     let received = cluster.client("c").await.next_message(&push_poll()).await;
-    assert_eq!((system_properties(&received).body_encoding(), &received.body[..]), (Encoding::Identity, &b"a long body"[..]));
+    assert_eq!(
+        (system_properties(&received).body_encoding(), &received.body[..]),
+        (Encoding::Identity, &b"a long body"[..])
+    );
 }
 
 #[tokio::test]
@@ -69,7 +73,8 @@ async fn filters_are_exact() {
         client.send(Message { user_properties, ..message_with(tag, |system| system.tag = Some(tag.into())) }).await;
     }
     assert_eq!(client.next_message(&filtered_poll(FilterType::Tag, "BB || y")).await.body, "BB");
-    let by_size = ReceiveMessageRequest { group: Some("shipping".into()), ..filtered_poll(FilterType::Sql, "size > 3") };
+    let by_size =
+        ReceiveMessageRequest { group: Some("shipping".into()), ..filtered_poll(FilterType::Sql, "size > 3") };
     assert_eq!(client.next_message(&by_size).await.body, "large");
 }
 
@@ -88,7 +93,15 @@ async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
     for attempt in [1, 2] {
         let received = client.next_message(&push_poll()).await;
         assert_eq!((system_properties(&received).delivery_attempt(), &received.topic), (attempt, &Some(TOPIC.into())));
-        assert_eq!(client.call_for_code("ChangeInvisibleDuration", &change_invisible_request(system_properties(&received).receipt_handle(), 0)).await, Code::Ok);
+        assert_eq!(
+            client
+                .call_for_code(
+                    "ChangeInvisibleDuration",
+                    &change_invisible_request(system_properties(&received).receipt_handle(), 0)
+                )
+                .await,
+            Code::Ok
+        );
     }
     assert_eq!(client.receive(&push_poll()).await.0, Code::MessageNotFound);
     assert_eq!(dead_letters(&cluster).await, ["poison"]);
@@ -134,7 +147,12 @@ async fn an_ordered_group_gets_the_next_message_only_after_finishing_the_previou
     assert_eq!((&redelivered.body[..], client.ack(&redelivered).await), (&b"first"[..], Code::Ok));
     let second = client.next_message(&push_poll()).await;
     assert_eq!(
-        client.call_for_code("ForwardMessageToDeadLetterQueue", &dead_letter_request(system_properties(&second).receipt_handle())).await,
+        client
+            .call_for_code(
+                "ForwardMessageToDeadLetterQueue",
+                &dead_letter_request(system_properties(&second).receipt_handle())
+            )
+            .await,
         Code::Ok
     );
     assert_eq!(client.next_message(&push_poll()).await.body, "third");
@@ -179,7 +197,8 @@ async fn an_await_time_below_the_minimum_works() {
     for millis in [0, 100] {
         assert!(client.finds_nothing(millis).await, "{millis} ms");
         client.send(message("waiting")).await;
-        let poll = ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
+        let poll =
+            ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(millis)), ..simple_poll(HOUR) };
         assert_eq!(client.next_message(&poll).await.body, "waiting");
     }
 }
@@ -189,7 +208,8 @@ async fn a_simple_consumer_gets_a_waiting_message_whichever_master_it_names() {
     let cluster = Cluster::start(3, "", NO_MINIMUM_TIMEOUTS).await;
     cluster.create_topic(TOPIC, "NORMAL", 8, 6).await;
     let client = cluster.client("c").await;
-    let mut poll = ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(100)), ..simple_poll(HOUR) };
+    let mut poll =
+        ReceiveMessageRequest { long_polling_timeout: Some(Duration::from_millis(100)), ..simple_poll(HOUR) };
     poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = "b0".into();
     assert_eq!(client.receive(&poll).await.0, Code::MessageNotFound);
     for broker in cluster.brokers.iter().rev() {

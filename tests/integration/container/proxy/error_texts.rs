@@ -10,7 +10,8 @@ const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyExce
 
 #[track_caller]
 fn assert_text(message: &str, java_text: &str) {
-    let java_text = java_text.strip_prefix('!').map_or(java_text.to_owned(), |rest| format!("{PROXY_EXCEPTION_PREFIX}{rest}"));
+    let java_text =
+        java_text.strip_prefix('!').map_or(java_text.to_owned(), |rest| format!("{PROXY_EXCEPTION_PREFIX}{rest}"));
     let explanation = message.strip_prefix(&java_text).and_then(|rest| rest.trim_start().strip_prefix("; "));
     assert!(explanation.is_some_and(|text| !text.is_empty()), "{message:?} should be {java_text:?} and an explanation");
 }
@@ -80,7 +81,10 @@ async fn send_errors_match_java() {
     for (messages, text) in table {
         assert_text(&status_message(&client, "SendMessage", &SendMessageRequest { messages }).await, text);
     }
-    assert_text(&status_message(&cluster.client("").await, "QueryRoute", &route_request(TOPIC)).await, "client id cannot be empty");
+    assert_text(
+        &status_message(&cluster.client("").await, "QueryRoute", &route_request(TOPIC)).await,
+        "client id cannot be empty",
+    );
 }
 
 #[tokio::test]
@@ -130,22 +134,41 @@ async fn receipt_handle_and_id_errors_match_java() {
         ("0 1 2", "Parse failed, dataList size 3", None),
         ("0 1000 1000 0 0 b0 0 0 0", "!receipt handle is expired", None),
         (&receipt_for("unknown", 0), "!cannot find broker unknown", None),
-        (&receipt_for("b0", 99), "ack failed: status is abnormal", Some("changeInvisibleDuration failed: status is abnormal")),
+        (
+            &receipt_for("b0", 99),
+            "ack failed: status is abnormal",
+            Some("changeInvisibleDuration failed: status is abnormal"),
+        ),
     ] {
         let response: AckMessageResponse = client.call("AckMessage", &ack(&[receipt])).await;
         assert_text(&response.status.unwrap().message, "INVALID_RECEIPT_HANDLE");
         assert_text(&response.entries[0].status.as_ref().unwrap().message, ack_text);
-        assert_text(&status_message(&client, "ChangeInvisibleDuration", &change_invisible_request(receipt, 1)).await, change_text.unwrap_or(ack_text));
+        assert_text(
+            &status_message(&client, "ChangeInvisibleDuration", &change_invisible_request(receipt, 1)).await,
+            change_text.unwrap_or(ack_text),
+        );
     }
     assert_text(&status_message(&client, "AckMessage", &ack(&[])).await, "ack message result is empty");
     let forward = dead_letter_request(&receipt_for("b0", 0));
-    assert_text(&status_message(&client, "ForwardMessageToDeadLetterQueue", &forward).await, "!commit log offset is empty");
+    assert_text(
+        &status_message(&client, "ForwardMessageToDeadLetterQueue", &forward).await,
+        "!commit log offset is empty",
+    );
     for (id, text) in [("", "transaction id cannot be empty"), ("unknown", "!cannot found transaction data")] {
-        assert_text(&status_message(&client, "EndTransaction", &end_transaction_request("m", id, TransactionResolution::Commit)).await, text);
+        assert_text(
+            &status_message(
+                &client,
+                "EndTransaction",
+                &end_transaction_request("m", id, TransactionResolution::Commit),
+            )
+            .await,
+            text,
+        );
     }
     let unknown_broker_handle =
         base64::Engine::encode(&base64::engine::general_purpose::URL_SAFE, format!("v1 {TOPIC} unknown 0 m"));
-    for (handle, text) in [("?", "!recall handle is invalid"), (&unknown_broker_handle, "!cannot find broker unknown")] {
+    for (handle, text) in [("?", "!recall handle is invalid"), (&unknown_broker_handle, "!cannot find broker unknown")]
+    {
         let recall = RecallMessageRequest { topic: Some(TOPIC.into()), recall_handle: handle.into() };
         assert_text(&status_message(&client, "RecallMessage", &recall).await, text);
     }

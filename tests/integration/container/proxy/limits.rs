@@ -74,7 +74,10 @@ async fn sessions_are_bounded() {
     assert_eq!(first.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);
     assert_eq!(second.call_for_code("Heartbeat", &heartbeat()).await, Code::TooManyRequests);
     assert_eq!(second.open("Telemetry").await.status().await, "8");
-    assert_eq!(first.call_for_code("NotifyClientTermination", &NotifyClientTerminationRequest::default()).await, Code::Ok);
+    assert_eq!(
+        first.call_for_code("NotifyClientTermination", &NotifyClientTerminationRequest::default()).await,
+        Code::Ok
+    );
     assert_eq!(second.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);
 }
 

@@ -45,14 +45,24 @@ async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
     };
     assert_eq!(first.call_for_code("ChangeInvisibleDuration", &redeliver).await, Code::Ok);
     let received = first.next_message(&push_poll()).await;
-    assert_eq!((&received.body[..], system_properties(&received).lite_topic(), system_properties(&received).delivery_attempt()), (&b"hello"[..], "chat", 2));
+    assert_eq!(
+        (
+            &received.body[..],
+            system_properties(&received).lite_topic(),
+            system_properties(&received).delivery_attempt()
+        ),
+        (&b"hello"[..], "chat", 2)
+    );
     assert_eq!(first.ack(&received).await, Code::Ok);
 
     let (_telemetry, settings) = second.open_telemetry(consumer_settings(ClientType::LiteSimpleConsumer)).await;
     assert!(settings.is_some());
     assert_eq!(second.call_for_code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
     let unsubscribed = NotifyUnsubscribeLiteCommand { lite_topic: "chat".into() };
-    assert_eq!(telemetry.next_command().await, Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(unsubscribed)));
+    assert_eq!(
+        telemetry.next_command().await,
+        Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(unsubscribed))
+    );
     // Its subscription is the broker's, whichever Proxy it comes through.
     remote.stop().await;
     assert_eq!(cluster.client("second").await.next_message(&simple_poll(HOUR)).await.body, "bye");
@@ -117,7 +127,8 @@ async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
         cluster.until_metric(&format!("rocketmq_consumer_{series}_messages"), messages).await;
     }
     let (_, metrics) = cluster.running.page("/metrics").await.unwrap();
-    let lags = metrics.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
+    let lags =
+        metrics.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
     assert_eq!((lags.count(), metrics.contains("%LMQ%")), (1, false));
 }
 

@@ -1,18 +1,18 @@
 //! The Proxy as a gRPC client sees it, with a client that can also do what stock ones never would. Those are in `tests/interop`.
 
 mod bad_input;
-mod balancers;
 mod client;
 mod consuming;
 mod error_texts;
 mod limits;
 mod lite;
+mod load_balancers;
 mod parsers;
 mod placement;
 mod producing;
 mod restarts;
 mod routes;
-mod standard;
+mod standard_services;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -28,7 +28,8 @@ const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
 
 /// Tests choose how long they wait.
-const NO_MINIMUM_TIMEOUTS: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
+const NO_MINIMUM_TIMEOUTS: &str =
+    "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
 
 /// Brokers `b0`, `b1`, ... with a NameServer and a Proxy beside them.
 struct Cluster {
@@ -77,7 +78,12 @@ impl Cluster {
     async fn create_group(&self, mut settings: Value) {
         settings["groupName"] = GROUP.into();
         let body = settings.to_string().into_bytes().into();
-        self.call_all_brokers(Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() }).await;
+        self.call_all_brokers(Command {
+            code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+            body,
+            ..Command::default()
+        })
+        .await;
     }
 
     async fn call_all_brokers(&self, command: Command) {
@@ -97,7 +103,8 @@ impl Cluster {
     /// The sum of the series whose lines have all these parts.
     async fn metric(&self, parts: &[&str]) -> f64 {
         let (_, metrics) = self.running.page("/metrics").await.unwrap();
-        let lines = metrics.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
+        let lines =
+            metrics.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
     }
 

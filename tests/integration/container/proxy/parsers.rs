@@ -5,7 +5,7 @@ use std::time::Duration;
 use mqcontainer::protocol::codes::language;
 use mqcontainer::proxy::grpc::authority::AuthorityMask;
 use mqcontainer::proxy::grpc::frames::{self, FrameDecoder};
-use mqcontainer::proxy::grpc::head::{CallMetadata, PendingMetadata};
+use mqcontainer::proxy::grpc::metadata::{CallMetadata, PendingMetadata};
 use mqcontainer::proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -81,7 +81,11 @@ fn a_header_is_either_extracted_for_its_stream_or_left_in_place() {
     assert!(!is_read(&mut heads, 1), "trailers are no head");
     assert_eq!((5..200).step_by(2).filter(|stream| is_read(&mut heads, *stream)).count(), 63, "no more wait");
     assert_eq!(heads.take(3), CallMetadata::default());
-    let expected = CallMetadata { timeout: Some(Duration::from_secs(1)), client_id: Some("007".into()), language: Some(language::GO) };
+    let expected = CallMetadata {
+        timeout: Some(Duration::from_secs(1)),
+        client_id: Some("007".into()),
+        language: Some(language::GO),
+    };
     assert_eq!(heads.take(7), expected);
     assert_eq!(heads.take(5), CallMetadata::default(), "one that was refused is forgotten");
     assert_eq!(heads.take(199), CallMetadata::default());

@@ -22,7 +22,9 @@ fn keyed_message(kind: &str, key: usize) -> Message {
 async fn send_to_all_keys(client: &Client, kind: &str) -> Vec<Code> {
     let mut codes = Vec::new();
     for key in 0..KEYS {
-        codes.push(client.call_for_code("SendMessage", &SendMessageRequest { messages: vec![keyed_message(kind, key)] }).await);
+        codes.push(
+            client.call_for_code("SendMessage", &SendMessageRequest { messages: vec![keyed_message(kind, key)] }).await,
+        );
     }
     codes
 }
@@ -111,7 +113,8 @@ async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_de
 #[tokio::test]
 async fn a_layout_is_deleted_with_its_topic() {
     let (cluster, _client) = cluster_with_layout("FIFO", "").await;
-    let other_cluster_deletion = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
+    let other_cluster_deletion =
+        request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
     cluster.admin.call(&cluster.running.namesrv, other_cluster_deletion).await.unwrap();
     assert!(stored_layout(&cluster).await.is_some(), "the topic still has its brokers");
     delete_topic(&cluster).await;

@@ -16,7 +16,10 @@ async fn a_message_group_maps_to_the_same_queue_as_in_the_java_proxy() {
         let mut poll = simple_poll(HOUR);
         poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = format!("b{}", bucket / 4);
         let received = client.next_message(&poll).await;
-        assert_eq!((system_properties(&received).message_group(), system_properties(&received).queue_id), (group, bucket % 4));
+        assert_eq!(
+            (system_properties(&received).message_group(), system_properties(&received).queue_id),
+            (group, bucket % 4)
+        );
         assert_eq!(system_properties(&received).store_host, cluster.brokers[bucket as usize / 4]);
     }
 }
@@ -59,7 +62,10 @@ async fn a_delayed_message_is_delivered_unless_it_is_recalled() {
     client.send(delayed("kept")).await;
     let received = client.next_message(&push_poll()).await;
     assert!(now() >= due.plus(-1_000), "earlier than timerPrecisionMs allows");
-    assert_eq!((&*system_properties(&received).message_id, system_properties(&received).delivery_timestamp), ("kept", Some(due.into())));
+    assert_eq!(
+        (&*system_properties(&received).message_id, system_properties(&received).delivery_timestamp),
+        ("kept", Some(due.into()))
+    );
 }
 
 #[tokio::test]
@@ -93,7 +99,10 @@ async fn a_transaction_is_ended_through_any_proxy() {
         ("done", TransactionResolution::Commit),
     ] {
         let transaction = sender.send(half_message(id)).await.transaction_id;
-        assert_eq!(finisher.call_for_code("EndTransaction", &end_transaction_request(id, &transaction, resolution)).await, Code::Ok);
+        assert_eq!(
+            finisher.call_for_code("EndTransaction", &end_transaction_request(id, &transaction, resolution)).await,
+            Code::Ok
+        );
     }
     assert_eq!(finisher.next_message(&push_poll()).await.body, "done");
 }
@@ -108,7 +117,8 @@ async fn an_orphaned_transaction_is_checked_with_another_producer() {
     let other = cluster.start_proxy("").await;
     let other_producer = Client::connect(&other, "heir").await;
     let (mut telemetry, _) = other_producer.open_telemetry(producer_settings()).await;
-    let Some(telemetry_command::Command::RecoverOrphanedTransactionCommand(check)) = telemetry.next_command().await else {
+    let Some(telemetry_command::Command::RecoverOrphanedTransactionCommand(check)) = telemetry.next_command().await
+    else {
         panic!("no check")
     };
     assert_eq!(check.message.map(|asked| (asked.topic, asked.body)), Some((Some(TOPIC.into()), "orphan".into())));

@@ -57,7 +57,15 @@ async fn a_stopping_proxy_extends_invisibility_to_the_groups_consume_timeout() {
     let slow = client.next_message(&push_poll()).await;
     first.stop().await;
     assert!(via_other_proxy.finds_nothing(7_500).await);
-    assert_eq!(via_other_proxy.call_for_code("ChangeInvisibleDuration", &change_invisible_request(system_properties(&slow).receipt_handle(), 0)).await, Code::Ok);
+    assert_eq!(
+        via_other_proxy
+            .call_for_code(
+                "ChangeInvisibleDuration",
+                &change_invisible_request(system_properties(&slow).receipt_handle(), 0)
+            )
+            .await,
+        Code::Ok
+    );
     assert_eq!(via_other_proxy.next_message(&push_poll()).await.body, "slow");
 }
 

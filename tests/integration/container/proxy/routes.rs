@@ -30,14 +30,18 @@ async fn a_route_names_the_proxy_as_the_client_reaches_it() {
     };
     assert_eq!(queues(&client, mapped.clone()).await, [("b0", 0), ("b0", 1), ("b1", 0), ("b1", 1)].map(queue));
 
-    let advertised = async |client: &Client, requested| queues(client, requested).await.remove(0).broker.unwrap().endpoints;
+    let advertised =
+        async |client: &Client, requested| queues(client, requested).await.remove(0).broker.unwrap().endpoints;
     assert_eq!(advertised(&client, None).await, endpoints(AddressScheme::IPv4, "127.0.0.1", client.address.port()));
     let advertising = cluster.start_proxy("grpc.advertised_address = \"[2001:db8::1]:443\"").await;
     let client = Client::connect(&advertising, "c").await;
     assert_eq!(advertised(&client, mapped.clone()).await, endpoints(AddressScheme::IPv6, "2001:db8::1", 443));
     let like_java = cluster.start_proxy("useEndpointPortFromRequest = false").await;
     let client = Client::connect(&like_java, "c").await;
-    assert_eq!(advertised(&client, mapped).await, endpoints(AddressScheme::DomainName, "mq.example", client.address.port()));
+    assert_eq!(
+        advertised(&client, mapped).await,
+        endpoints(AddressScheme::DomainName, "mq.example", client.address.port())
+    );
 }
 
 #[tokio::test]
@@ -74,7 +78,9 @@ async fn settings_and_assignments_come_from_the_group() {
 
     let policy = serde_json::json!({ "type": "EXPONENTIAL", "exponentialRetryPolicy": { "initial": 7, "max": 9, "multiplier": 3 } });
     cluster
-        .create_group(serde_json::json!({ "consumeMessageOrderly": true, "retryMaxTimes": 2, "groupRetryPolicy": policy }))
+        .create_group(
+            serde_json::json!({ "consumeMessageOrderly": true, "retryMaxTimes": 2, "groupRetryPolicy": policy }),
+        )
         .await;
     let backoff = ExponentialBackoff {
         initial: Some(Duration::from_millis(7)),
@@ -91,10 +97,13 @@ async fn admin_tools_can_list_and_query_a_grpc_consumer() {
     let client = cluster.client("worker-7").await;
     let (mut telemetry, _) = client.open_telemetry(consumer_settings(ClientType::PushConsumer)).await;
     let fields = [("consumerGroup", GROUP), ("clientId", "worker-7"), ("jstackEnable", "true")];
-    let is_listed = || async { cluster.query_first_broker(request::GET_CONSUMER_CONNECTION_LIST, &fields).await.contains("worker-7") };
+    let is_listed = || async {
+        cluster.query_first_broker(request::GET_CONSUMER_CONNECTION_LIST, &fields).await.contains("worker-7")
+    };
     until("the broker knows it", is_listed).await;
     let (info, ()) = tokio::join!(cluster.query_first_broker(request::GET_CONSUMER_RUNNING_INFO, &fields), async {
-        let Some(telemetry_command::Command::PrintThreadStackTraceCommand(asked)) = telemetry.next_command().await else {
+        let Some(telemetry_command::Command::PrintThreadStackTraceCommand(asked)) = telemetry.next_command().await
+        else {
             panic!("not asked")
         };
         telemetry.send_command(telemetry_command::Command::ThreadStackTrace(ThreadStackTrace {

@@ -58,7 +58,10 @@ impl Consumer<'_> {
             let handle = record.property(key::POP_CK).map(str::to_owned);
             let handle = handle
                 .or_else(|| Some(receipts.handle(record.topic, record.queue_id, record.queue_offset)?.to_string()));
-            popped.push(PoppedMessage { body: String::from_utf8(record.body.to_vec())?, handle: handle.ok_or("no handle")? });
+            popped.push(PoppedMessage {
+                body: String::from_utf8(record.body.to_vec())?,
+                handle: handle.ok_or("no handle")?,
+            });
         }
         Ok(popped)
     }

@@ -24,7 +24,12 @@ async fn recall(client: &Peer, broker: &str, recall_handle: &str) -> Outcome<()>
 
 /// Sends a timer that is due in a second, and returns the topic's bodies when it has arrived. The wheel has then caught
 /// up, so a timer that is delivered by mistake is among them.
-async fn bodies_after_marker(client: &Peer, broker: &str, marker: &'static str, wanted: &[&str]) -> Outcome<Vec<String>> {
+async fn bodies_after_marker(
+    client: &Peer,
+    broker: &str,
+    marker: &'static str,
+    wanted: &[&str],
+) -> Outcome<Vec<String>> {
     send(client, broker, marker, 1_000).await?;
     wait_for_bodies(client, broker, TOPIC, &[wanted, &[marker]].concat()).await
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{PrePersistHook, Host, Input, Inputs, Machine, LogWrite};
+use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
 use mqcontainer::broker::ha::controller_mode::Replica;
 use mqcontainer::config;
 use mqcontainer::env::Disk;
@@ -19,10 +19,10 @@ use mqcontainer::store::{Job, Progress};
 
 use super::links::Links;
 use super::network::Reply;
-use super::watch::ObservedState;
-use super::{Scenario, World, parse_config, controllers};
-use crate::brokers::surroundings::offset_search;
-use crate::disk::{SimRng, Crash, SimDisk};
+use super::oracle::ObservedState;
+use super::{Scenario, World, controllers, parse_config};
+use crate::brokers::turn_effects::offset_search;
+use crate::disk::{Crash, SimDisk, SimRng};
 
 pub struct Broker {
     pub group: usize,
@@ -75,8 +75,11 @@ impl Broker {
             let (config, disk) = (Arc::new(config), SimDisk::new(rng.next()));
             Broker { group, index_in_group, config, disk, hangs_until: 0, may_have_lost_data: false, running: None }
         };
-        let positions =
-            scenario.groups.iter().enumerate().flat_map(|(group, size)| (0..*size).map(move |index_in_group| (group, index_in_group)));
+        let positions = scenario
+            .groups
+            .iter()
+            .enumerate()
+            .flat_map(|(group, size)| (0..*size).map(move |index_in_group| (group, index_in_group)));
         positions.map(new_broker).collect()
     }
 }
@@ -121,7 +124,8 @@ impl World {
         let (now, seed) = (self.clock(process), self.rng.next());
         let port_offset = if self.scenario.changes_address { self.processes[process].incarnation } else { 0 };
         let broker = &mut self.brokers[process];
-        Arc::make_mut(&mut broker.config).ports.main = u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
+        Arc::make_mut(&mut broker.config).ports.main =
+            u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
         self.processes[process].address = broker.config.client_endpoint();
         broker.disk.fail_syncs(0);
         broker.disk.fail_writes(0);
@@ -185,7 +189,9 @@ impl World {
             }
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
             Action::SaveEpochs { content } => {
-                self.write_file(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved { result });
+                self.write_file(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved {
+                    result,
+                });
             }
             Action::SaveReplicaFile { file, path, content } => {
                 self.write_file(broker, path, content.map(Vec::from), move |result| Event::ReplicaFileSaved {
@@ -197,7 +203,9 @@ impl World {
                 let path = config.store.config_dir().join(file.file_name());
                 self.write_file(broker, path, Some(content), move |result| Event::Persisted { file, result });
             }
-            Action::NotifyClient { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.on_transaction_check(&command),
+            Action::NotifyClient { command, .. } if command.code == CHECK_TRANSACTION_STATE => {
+                self.on_transaction_check(&command)
+            }
             Action::Scan(scan) => {
                 let view = self.running_broker(broker).machine.store.view();
                 self.run_disk_job(broker, move |_| Input::Event(scan.run(&view)));
@@ -232,9 +240,11 @@ impl World {
 
     /// What the I/O pool does. The power may fail in the midst of it, most of all while a log is cut back.
     fn run_disk_job(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
-        let latency = (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.write_millis);
+        let latency =
+            (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.write_millis);
         let step = move |world: &mut World| {
-            let (disk, is_truncating) = (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
+            let (disk, is_truncating) =
+                (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
             if world.is_fault_phase() && world.random_below(if is_truncating { 5 } else { 1_000 }) == 0 {
                 disk.crash_after_changes(world.rng.below(6), |disk| drop(work(disk)));
                 world.record_coverage(if is_truncating { "crashes within a cut" } else { "crashes within a job" });

@@ -95,7 +95,11 @@ impl World {
     fn probe(&mut self, from: usize, address: &str, probe: ProbeId) {
         let Some(to) = self.process_at(address) else { return };
         let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::TreatDisconnectAsExit);
-        if is_refused && !self.processes[to].is_powered_off && !self.is_partitioned(from, to) && !self.is_partitioned(to, from) {
+        if is_refused
+            && !self.processes[to].is_powered_off
+            && !self.is_partitioned(from, to)
+            && !self.is_partitioned(to, from)
+        {
             self.record_coverage("ends known for certain");
             self.send_in_order(
                 to,
@@ -109,8 +113,16 @@ impl World {
     fn save(&mut self, process: usize, content: Vec<u8>) {
         let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.write_millis));
         if self.bug != Some(Bug::ControllerSkipsSave) {
-            self.schedule_for_process(process_ref, latency, Box::new(move |world| world.controller(process).file = Some(content)));
+            self.schedule_for_process(
+                process_ref,
+                latency,
+                Box::new(move |world| world.controller(process).file = Some(content)),
+            );
         }
-        self.schedule_for_process(process_ref, latency + 2, Box::new(move |world| world.push_controller_input(process, Input::Saved(Ok(())))));
+        self.schedule_for_process(
+            process_ref,
+            latency + 2,
+            Box::new(move |world| world.push_controller_input(process, Input::Saved(Ok(())))),
+        );
     }
 }

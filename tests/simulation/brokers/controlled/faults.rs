@@ -6,7 +6,7 @@ use mqcontainer::protocol::headers::controller::ElectMasterRequest;
 use mqcontainer::protocol::ids::BrokerId;
 
 use super::{Bug, World};
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -132,7 +132,8 @@ impl World {
         if !self.is_fault_phase() {
             return;
         }
-        let (fault, group) = (pick(&mut self.rng, &self.scenario.faults), self.random_index(self.scenario.groups.len()));
+        let (fault, group) =
+            (pick(&mut self.rng, &self.scenario.faults), self.random_index(self.scenario.groups.len()));
         let random_process = self.random_index(self.processes.len());
         let victim = self.masters(group).pop().filter(|_| self.rng.percent(50)).unwrap_or(random_process);
         if self.processes[victim].is_up {
@@ -184,7 +185,13 @@ impl World {
         }
     }
 
-    fn partition(&mut self, victim: usize, others: std::ops::Range<usize>, (outwards, inwards): (bool, bool), duration: i64) {
+    fn partition(
+        &mut self,
+        victim: usize,
+        others: std::ops::Range<usize>,
+        (outwards, inwards): (bool, bool),
+        duration: i64,
+    ) {
         let host = self.processes[victim].host;
         for other in self.processes[others].iter().map(|other| other.host) {
             let directions = [outwards.then_some((host, other)), inwards.then_some((other, host))];
@@ -195,7 +202,9 @@ impl World {
 
     /// Whom an operator names is elected even in doubt, so only where no loss of power takes acknowledged bytes.
     fn elect_master_manually(&mut self, broker: usize) {
-        let Some(leader) = self.running_broker(broker).replica().status().controller.filter(|_| self.scenario.is_sync_flush) else {
+        let Some(leader) =
+            self.running_broker(broker).replica().status().controller.filter(|_| self.scenario.is_sync_flush)
+        else {
             return;
         };
         let mut command = Command { code: request::CONTROLLER_ELECT_MASTER, ..Command::default() };

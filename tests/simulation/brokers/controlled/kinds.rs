@@ -57,10 +57,14 @@ impl World {
     /// The producer's word goes to whoever leads a while later.
     fn end_transaction(&mut self, number: u64, (offset, physical_offset): (QueueOffset, PhysicalOffset)) {
         let (id, pause) = (number.to_string(), self.random_below(if self.is_fault_phase() { 1_000 } else { 10 }));
-        let decision = if is_rolled_back(number) { sys_flag::TRANSACTION_ROLLBACK } else { sys_flag::TRANSACTION_COMMIT };
+        let decision =
+            if is_rolled_back(number) { sys_flag::TRANSACTION_ROLLBACK } else { sys_flag::TRANSACTION_COMMIT };
         let mut end = Command { code: request::END_TRANSACTION, ..Command::default() };
-        let half_message =
-            EndTransaction { tran_state_table_offset: offset, commit_log_offset: physical_offset, ..Default::default() };
+        let half_message = EndTransaction {
+            tran_state_table_offset: offset,
+            commit_log_offset: physical_offset,
+            ..Default::default()
+        };
         EndTransaction {
             producer_group: "p",
             commit_or_rollback: decision,
@@ -106,9 +110,14 @@ fn run(seed: u64) -> (usize, u64) {
     let (mut world, expected) = (World::durable_with_faults(seed).0, ExpectedMessages::default());
     let mut delivered = BTreeSet::new();
     while world.is_fault_phase() || world.masters(0).len() != 1 || !expected.borrow().is_subset(&delivered) {
-        assert!(world.now < RECOVERY_DEADLINE, "SIM_SEED={seed}: {:?} never come", expected.borrow().difference(&delivered));
+        assert!(
+            world.now < RECOVERY_DEADLINE,
+            "SIM_SEED={seed}: {:?} never come",
+            expected.borrow().difference(&delivered)
+        );
         for master in world.masters(0) {
-            let heartbeat = Command { code: request::HEART_BEAT, body: Vec::from(HEARTBEAT).into(), ..Command::default() };
+            let heartbeat =
+                Command { code: request::HEART_BEAT, body: Vec::from(HEARTBEAT).into(), ..Command::default() };
             world.request_broker(master, heartbeat, Box::new(|_, _| ()));
             if world.is_fault_phase() {
                 world.send_timer_or_transaction(master, Rc::clone(&expected));
@@ -129,7 +138,8 @@ fn run(seed: u64) -> (usize, u64) {
 fn kinds_under_controllers() {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let seeds =
+        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (delivered, checks) = seeds.map(run).fold((0, 0), |totals, counts| (totals.0 + counts.0, totals.1 + counts.1));
     println!("{delivered} messages came, {checks} checks");
     assert!(delivered > 0 && checks > 0);

@@ -9,7 +9,7 @@ use mqcontainer::broker::link_options;
 use mqcontainer::config;
 use mqcontainer::protocol::codes::own;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ha::{Dialect, TransferHeader, Hello, LeaderInfo, Report, Welcome};
+use mqcontainer::protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
 use mqcontainer::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 use mqcontainer::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer::protocol::raft::Term;
@@ -142,8 +142,14 @@ impl World {
                 let (link, session) = (down.get_mut(&id)?, SessionId(id));
                 let end = link.sender.on_report(now, report, log).ok()?;
                 let incoming = link.unannounced.take().map_or(LinkEvent::Reported { session, end }, |replica| {
-                    let session_info =
-                        Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term: log.term };
+                    let session_info = Session {
+                        replica,
+                        remote: None,
+                        since: now,
+                        start_offset: end,
+                        acknowledged: end,
+                        term: log.term,
+                    };
                     LinkEvent::Opened { session, info: session_info, traffic: Arc::default() }
                 });
                 self.push_link_input(broker, incoming);
@@ -204,7 +210,11 @@ impl World {
                 }
             };
             sender.on_sent(now, body.len());
-            self.send_link_message(broker, link, LinkMessage::Frame(TransferHeader { epoch, at, length: body.len() }, body));
+            self.send_link_message(
+                broker,
+                link,
+                LinkMessage::Frame(TransferHeader { epoch, at, length: body.len() }, body),
+            );
         }
     }
 
@@ -228,7 +238,10 @@ impl World {
                 let (end, leader_info) = (welcome.end, welcome.reign);
                 up.stage = Stage::Open;
                 self.push_link_input(broker, LinkEvent::LogsCompared { term, end });
-                self.push_link_input(broker, LinkEvent::Following { leader: String::new(), dialect: Dialect::Ours, leader_info });
+                self.push_link_input(
+                    broker,
+                    LinkEvent::Following { leader: String::new(), dialect: Dialect::Ours, leader_info },
+                );
                 self.watch_tables(broker, link.1, WatchTablesResponse::default());
             }
             Stage::Truncating(..) | Stage::AdoptingEpochs(_) => {}
@@ -243,7 +256,10 @@ impl World {
 
     fn connect(&mut self, broker: usize) {
         let now = self.clock(broker).steady;
-        let Links { master: Some(master), uplink: None, follower, log, .. } = &mut self.running_broker(broker).links else { return };
+        let Links { master: Some(master), uplink: None, follower, log, .. } = &mut self.running_broker(broker).links
+        else {
+            return;
+        };
         if let Ok(Step::Wait { until }) = follower.step(now, log) {
             return self.wake_at(broker, until);
         }
@@ -260,7 +276,9 @@ impl World {
 
     /// Says that it has the tables that it was told of, for as long as the link stands.
     fn watch_tables(&mut self, broker: usize, link: u64, versions: WatchTablesResponse) {
-        let Links { master: Some((_, address)), uplink: Some(up), log, .. } = &self.running_broker(broker).links else { return };
+        let Links { master: Some((_, address)), uplink: Some(up), log, .. } = &self.running_broker(broker).links else {
+            return;
+        };
         if up.id != link {
             return;
         }
@@ -270,8 +288,13 @@ impl World {
         versions.encode(&mut command.ext);
         self.call(broker, (&address, command, 1_200), move |world, response| {
             let pause = if response.is_some() { 3 } else { 100 };
-            let versions = response.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()).unwrap_or(versions);
-            world.schedule_for_process(world.process_ref(broker), pause, Box::new(move |world| world.watch_tables(broker, link, versions)));
+            let versions =
+                response.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()).unwrap_or(versions);
+            world.schedule_for_process(
+                world.process_ref(broker),
+                pause,
+                Box::new(move |world| world.watch_tables(broker, link, versions)),
+            );
         });
     }
 }

@@ -47,7 +47,11 @@ impl World {
                 stale.iter().for_each(|highest| keep_stale_offsets(&mut offsets, highest));
                 let input = Input::Event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(offsets))));
                 let latency = world.random_below(300);
-                world.schedule_for_process(world.process_ref(slave), latency, Box::new(move |world| world.push_broker_input(slave, input)));
+                world.schedule_for_process(
+                    world.process_ref(slave),
+                    latency,
+                    Box::new(move |world| world.push_broker_input(slave, input)),
+                );
             }
         };
         let command = Command { code: request::GET_ALL_CONSUMER_OFFSET, ..Command::default() };
@@ -72,7 +76,8 @@ fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
             }
             let (command, purpose) = clients.next_request(world.clock(master).wall, !world.is_fault_phase());
             let (responses, process_ref) = (Rc::clone(&responses), world.process_ref(master));
-            let on_response = move |_: &mut World, response| responses.borrow_mut().push((process_ref, purpose, response));
+            let on_response =
+                move |_: &mut World, response| responses.borrow_mut().push((process_ref, purpose, response));
             world.request_broker(master, command, Box::new(on_response));
         }
         let pause = world.random_below(25);

@@ -5,7 +5,7 @@
 //! load and faults -> everything heals -> each group must become whole, take a message, and have equal logs
 //! ```
 //!
-//! `watch.rs` has what must hold. Slaves say that they have their master's tables, and copy none: `tests/integration/container/controlled.rs` is about those.
+//! `watch.rs` has what must hold. Slaves say that they have their master's tables, and copy none: `tests/integration/container/controller_mode.rs` is about those.
 //!
 //! `SIM_SEED=n cargo test --test simulation controlled_seeds -- --nocapture` tells the story of one seed; `SIM_SEEDS=n`, from `SIM_FROM`, runs so many.
 
@@ -17,10 +17,10 @@ mod kinds;
 mod links;
 mod lite;
 mod network;
+mod oracle;
 mod pop_admin;
 mod pops;
 mod seeds;
-mod watch;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -35,7 +35,7 @@ use bugs::Bug;
 use controllers::Controller;
 use faults::Scenario;
 use network::Network;
-use watch::Oracle;
+use oracle::Oracle;
 
 /// Faults happen between these two times; the groups are whole again by the third.
 const FAULTS_FROM: i64 = 2_000;
@@ -118,7 +118,8 @@ impl World {
         let scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
         let (brokers, controllers) = (Broker::from_scenario(&scenario, &mut rng), Controller::from_scenario(&scenario));
         let first_host = if scenario.shares_hosts { 0 } else { brokers.len() };
-        let hosts = brokers.iter().map(|broker| broker.index_in_group).chain(first_host..first_host + controllers.len());
+        let hosts =
+            brokers.iter().map(|broker| broker.index_in_group).chain(first_host..first_host + controllers.len());
         let process = |host| Process { host, clock_rate: 970 + rng.below(61).cast_signed(), ..Process::default() };
         let processes: Vec<Process> = hosts.map(process).collect();
         let (event_queue, network, oracle, coverage) = Default::default();
@@ -202,7 +203,8 @@ impl World {
             return;
         }
         self.processes[process].turn_at = Some(at);
-        let turn = move |world: &mut World| match world.processes[process].turn_at.take_if(|scheduled| *scheduled == at) {
+        let turn = move |world: &mut World| match world.processes[process].turn_at.take_if(|scheduled| *scheduled == at)
+        {
             Some(_) if process < world.brokers.len() => world.broker_turn(process),
             Some(_) => world.controller_turn(process),
             None => {}

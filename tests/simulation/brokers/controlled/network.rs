@@ -97,12 +97,19 @@ impl World {
     ) {
         let (caller, then) = (self.process_ref(from), Rc::new(Cell::new(Some(then))));
         let finish = move |response: Option<Command>| -> Callback {
-            Box::new(move |world| then.take().into_iter().zip([response]).for_each(|(then, response)| then(world, response)))
+            Box::new(move |world| {
+                then.take().into_iter().zip([response]).for_each(|(then, response)| then(world, response))
+            })
         };
         let to = self.process_at(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
         self.schedule_for_process(caller, if to.is_some() { timeout } else { 2 }, finish.clone()(None));
         if let Some(to) = to {
-            self.request(from, to, command, Box::new(move |world, response| world.send_unreliably(to, caller, finish(Some(response)))));
+            self.request(
+                from,
+                to,
+                command,
+                Box::new(move |world, response| world.send_unreliably(to, caller, finish(Some(response)))),
+            );
         }
     }
 }

@@ -39,7 +39,9 @@ impl World {
         for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
             let copy = move |world: &mut World, response: Command| {
                 if code == GET_ALL_CONSUMER_OFFSET {
-                    world.trace(|| format!("offsets of {master}: {}", String::from_utf8_lossy(&response.body.to_bytes())));
+                    world.trace(|| {
+                        format!("offsets of {master}: {}", String::from_utf8_lossy(&response.body.to_bytes()))
+                    });
                 }
                 for slave in (0..world.scenario.groups[0]).filter(|slave| *slave != master) {
                     if world.processes[slave].is_up && response.code == response::SUCCESS {
@@ -88,7 +90,8 @@ fn run(number: u64) -> Result<AdminClient, String> {
                 ![request::SEND_MESSAGE_V2, request::POP_MESSAGE, request::ACK_MESSAGE].contains(&command.code);
             world.trace(|| format!("{master} is asked for {} {:?}", command.code, command.ext));
             let responses = Rc::clone(&responses);
-            let collect_response = move |_: &mut World, response| responses.borrow_mut().push((request, response, is_operation));
+            let collect_response =
+                move |_: &mut World, response| responses.borrow_mut().push((request, response, is_operation));
             world.request_broker(master, command, Box::new(collect_response));
         }
     }

@@ -20,7 +20,11 @@ fn run(number: u64) -> Result<Consumers, String> {
             let (command, purpose) =
                 if sends { consumers.send() } else { consumers.consume(world.clock(0).wall, !world.is_fault_phase()) };
             let responses = Rc::clone(&responses);
-            world.request_broker(master, command, Box::new(move |_, response| responses.borrow_mut().push((purpose, response))));
+            world.request_broker(
+                master,
+                command,
+                Box::new(move |_, response| responses.borrow_mut().push((purpose, response))),
+            );
         }
         let pause = world.random_below(30);
         world.run_until(world.now + pause);

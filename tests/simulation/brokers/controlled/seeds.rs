@@ -46,8 +46,9 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
 #[test]
 fn controlled_injected_bugs_are_caught() {
     for (bug, expected) in BUGS {
-        let caught =
-            (0..BUG_SEEDS).filter_map(|seed| run_seed(seed, Some(bug)).err()).find(|violation| violation.contains(expected));
+        let caught = (0..BUG_SEEDS)
+            .filter_map(|seed| run_seed(seed, Some(bug)).err())
+            .find(|violation| violation.contains(expected));
         println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught within {BUG_SEEDS} seeds")));
     }
 }

@@ -23,8 +23,8 @@ use mqcontainer::store::{GetStatus, ReadMode, ReadRequest};
 
 use super::member::{RunningBroker, SEGMENT_BYTES};
 use super::{SimEvent, World};
-use crate::brokers::invariants::delivered::{self, ObservedMessages};
 use crate::brokers::invariants::ordered;
+use crate::brokers::invariants::stable_offsets::{self, ObservedMessages};
 
 pub const TOPIC: &str = "T";
 pub const QUEUES: usize = 3;
@@ -140,7 +140,9 @@ impl Clients {
         let first = records(body, BodyCrc::Trust).next().and_then(Result::ok);
         let first = first.map_or(from, |record| record.queue_offset.0);
         let is_missed = |message: &AcknowledgedMessage| {
-            message.queue == queue && (from..first).contains(&message.queue_offset) && message.physical_offset >= log_start
+            message.queue == queue
+                && (from..first).contains(&message.queue_offset)
+                && message.physical_offset >= log_start
         };
         if log_start == 0 || self.acknowledged.iter().any(is_missed) { from } else { first.max(from) }
     }
@@ -154,7 +156,7 @@ impl Clients {
 /// No consumer is sent back.
 fn check_next_offset(member: usize, (queue, from, next): (i32, i64, i64), response: &Command) -> Result<(), String> {
     let remark = response.remark.as_deref().unwrap_or_default();
-    delivered::check_next(queue, from, next).map_err(|error| format!("{error} by n{member}: {remark}"))
+    stable_offsets::check_next(queue, from, next).map_err(|error| format!("{error} by n{member}: {remark}"))
 }
 
 /// Producer and sequence of a body.
@@ -257,7 +259,10 @@ impl World {
             RequestKind::Pull { consumer } => self.pull_again(*consumer),
             RequestKind::MemberCall { member, incarnation, then } => {
                 let event = Event::CallCompleted { then: then.clone(), response: Err("it has gone".to_owned()) };
-                self.schedule(1, SimEvent::Input { member: *member, incarnation: *incarnation, input: Input::Event(event) });
+                self.schedule(
+                    1,
+                    SimEvent::Input { member: *member, incarnation: *incarnation, input: Input::Event(event) },
+                );
             }
             _ => {}
         }
@@ -278,7 +283,9 @@ impl World {
                 self.on_metadata_change_response(&name, number, response);
                 Ok(())
             }
-            RequestKind::QueryMetadata { name, is_leader } => self.on_metadata_response(member, &name, is_leader, response),
+            RequestKind::QueryMetadata { name, is_leader } => {
+                self.on_metadata_response(member, &name, is_leader, response)
+            }
             RequestKind::Transaction(purpose) => {
                 self.on_transaction_response(member, purpose, response);
                 Ok(())
@@ -289,7 +296,11 @@ impl World {
             }
             RequestKind::Pop(purpose) => {
                 self.trace(|| {
-                    format!("n{member} answers {purpose:?} with {} {:?}", response.code, response.ext.get("msgOffsetInfo"))
+                    format!(
+                        "n{member} answers {purpose:?} with {} {:?}",
+                        response.code,
+                        response.ext.get("msgOffsetInfo")
+                    )
                 });
                 let now = self.wall();
                 self.pops.as_mut().unwrap().on_response(purpose, response, now)
@@ -304,7 +315,9 @@ impl World {
                 self.on_delayed_response(number, response);
                 Ok(())
             }
-            RequestKind::SyncTable { member, incarnation, read } => self.on_table_response((member, incarnation), read, response),
+            RequestKind::SyncTable { member, incarnation, read } => {
+                self.on_table_response((member, incarnation), read, response)
+            }
             RequestKind::MemberCall { member, incarnation, then } => {
                 let event = Event::CallCompleted { then, response: Ok(response.clone()) };
                 let latency = 1 + self.random_below(10);
@@ -314,7 +327,13 @@ impl World {
         }
     }
 
-    fn on_send_response(&mut self, member: usize, producer: usize, body: Vec<u8>, response: &Command) -> Result<(), String> {
+    fn on_send_response(
+        &mut self,
+        member: usize,
+        producer: usize,
+        body: Vec<u8>,
+        response: &Command,
+    ) -> Result<(), String> {
         let client = &mut self.clients.producers[producer];
         client.is_waiting = false;
         match response.code {
@@ -456,7 +475,9 @@ impl World {
                 return Err(format!("a consumer at {queue_offset} of queue {queue} was given {record:?}"));
             }
             if self.committed_log.bytes.get(at..at + record.bytes.len()) != Some(record.bytes) {
-                return Err(format!("a consumer was given message {queue_offset} of queue {queue}, which is not committed"));
+                return Err(format!(
+                    "a consumer was given message {queue_offset} of queue {queue}, which is not committed"
+                ));
             }
             self.clients.delivered.record(queue, queue_offset, record.physical_offset.0)?;
             queue_offset += 1;
@@ -515,7 +536,8 @@ impl World {
                     let record = RecordView::parse(original.unwrap_or(stored), BodyCrc::Check);
                     let record = record.map_err(|error| format!("no record at {at}: {error}"))?;
                     if record.topic == TOPIC {
-                        let producer_and_sequence = producer_and_sequence(record.body).ok_or(format!("a body nobody has sent at {at}"))?;
+                        let producer_and_sequence =
+                            producer_and_sequence(record.body).ok_or(format!("a body nobody has sent at {at}"))?;
                         checker.check_record(producer_and_sequence, (record.queue_id.0, record.queue_offset.0))?;
                         if original.is_some() {
                             checker.mark_uncertain(record.queue_id.0);

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
@@ -16,7 +16,7 @@ use super::clients::RequestKind;
 use super::member::SEGMENT_BYTES;
 use super::turn::DelayedEvent;
 use super::{FAULTS_MILLIS, SimEvent, World};
-use crate::brokers::invariants::due;
+use crate::brokers::invariants::delay_bounds;
 
 /// Where they go.
 pub const TOPIC: &str = "D";
@@ -60,7 +60,8 @@ impl DelayedMessages {
 
     /// Where the oldest lies that waits: retention is longer than any delay.
     pub fn oldest_pending_offset(&self, now: i64) -> Option<PhysicalOffset> {
-        let is_pending = |message: &&PendingMessage| message.is_acknowledged || now - message.stored_at < RESPONSE_TIMEOUT_MILLIS;
+        let is_pending =
+            |message: &&PendingMessage| message.is_acknowledged || now - message.stored_at < RESPONSE_TIMEOUT_MILLIS;
         self.waiting.values().filter(is_pending).map(|message| message.at).min()
     }
 
@@ -135,7 +136,9 @@ impl World {
                     let (stored_at, clock_offset) = (self.now, self.nodes[member].clock_offset());
                     let delay = LEVELS[usize::try_from(number % 2).unwrap()];
                     self.trace(|| format!("n{member} keeps {number} for {delay} ms, at {at}"));
-                    self.delayed_messages.waiting.insert(number, PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false });
+                    self.delayed_messages
+                        .waiting
+                        .insert(number, PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false });
                 }
                 DelayedEvent::Delivered(body) => self.on_delayed_delivery(member, &body)?,
             }
@@ -152,10 +155,13 @@ impl World {
             return Ok(());
         };
         let waited = self.now - message.stored_at;
-        let clock_offset = self.nodes[member].clock_offsets_since(message.stored_at).map(|clock_offset| clock_offset - message.clock_offset);
+        let clock_offset = self.nodes[member]
+            .clock_offsets_since(message.stored_at)
+            .map(|clock_offset| clock_offset - message.clock_offset);
         let clock_offset: Vec<i64> = clock_offset.collect();
         self.trace(|| format!("n{member} delivers {number}, which has waited {waited} of {} ms", message.delay));
-        due::check(message.delay, waited, &clock_offset).map_err(|error| format!("n{member}, message {number}: {error}"))
+        delay_bounds::check(message.delay, waited, &clock_offset)
+            .map_err(|error| format!("n{member}, message {number}: {error}"))
     }
 
     /// Once everything is whole none is late.
@@ -166,7 +172,7 @@ impl World {
         let acknowledged = self.delayed_messages.waiting.iter().filter(|(_, message)| message.is_acknowledged);
         for (number, message) in acknowledged {
             let due = (message.stored_at + message.delay).max(FAULTS_MILLIS);
-            due::check_late(self.now - due, MAX_LATENESS_MILLIS)
+            delay_bounds::check_late(self.now - due, MAX_LATENESS_MILLIS)
                 .map_err(|error| format!("delayed message {number}: {error}"))?;
         }
         Ok(())

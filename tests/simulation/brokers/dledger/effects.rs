@@ -9,7 +9,7 @@ use mqcontainer::raft::SuspectedLogLoss;
 use super::clients::RequestKind;
 use super::turn::{Call, FileWrite, TurnEffects};
 use super::{SimEvent, World};
-use crate::brokers::invariants::{lease, promised};
+use crate::brokers::invariants::{durable_hard_state, lease};
 use crate::disk::Crash;
 
 /// A call that reaches nobody comes back after this long at the most.
@@ -64,7 +64,9 @@ impl World {
     }
 
     fn apply_effects(&mut self, member: usize, effects: TurnEffects) -> Result<(), String> {
-        let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return Ok(()) };
+        let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else {
+            return Ok(());
+        };
         let failed = effects.failed.clone();
         if let Some(failure) = failed.as_ref().filter(|failure| failure.lost_committed_data) {
             return Err(format!("n{member} failed: {}", failure.reason));
@@ -111,13 +113,18 @@ impl World {
     }
 
     fn read_latency(&mut self) -> i64 {
-        if self.is_fault_phase && self.rng.percent(SLOW_READ_PERCENT) { self.random_below(SLOW_READ_MILLIS) } else { self.random_below(3) }
+        if self.is_fault_phase && self.rng.percent(SLOW_READ_PERCENT) {
+            self.random_below(SLOW_READ_MILLIS)
+        } else {
+            self.random_below(3)
+        }
     }
 
     /// A member asks whom it follows; every call comes back.
     fn call(&mut self, member: usize, incarnation: u64, call: Call) {
         let Call { to, command, then } = call;
-        let is_reachable = |to: &usize| !self.partitioned.contains(&(member, *to)) && !self.partitioned.contains(&(*to, member));
+        let is_reachable =
+            |to: &usize| !self.partitioned.contains(&(member, *to)) && !self.partitioned.contains(&(*to, member));
         match to.filter(is_reachable) {
             Some(to) => {
                 let latency = 1 + self.random_below(10);
@@ -146,7 +153,11 @@ impl World {
         }
         self.trace(|| format!("n{member} ends: {reason}"));
         let was_leader = node.running.as_ref().is_some_and(|running| running.led_at_failure);
-        self.coverage.record(if was_leader { "leaders that ended by their disk" } else { "lives that ended by their disk" });
+        self.coverage.record(if was_leader {
+            "leaders that ended by their disk"
+        } else {
+            "lives that ended by their disk"
+        });
         self.crash(member, Crash::Process);
         Ok(())
     }
@@ -158,7 +169,7 @@ impl World {
         let node = &mut self.nodes[member];
         let mut result = if is_written { (write.write)(&node.disk) } else { Err("the world says so".to_owned()) };
         if let Some(hard_state) = write.hard_state.filter(|_| result.is_ok()) {
-            promised::check_monotone(&node.saved_state, &hard_state)?;
+            durable_hard_state::check_monotone(&node.saved_state, &hard_state)?;
             if node.saved_state.suspected_log_loss.is_some() && hard_state.suspected_log_loss.is_none() {
                 self.coverage.record("members in doubt made whole");
             }
@@ -177,7 +188,13 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn reply(&mut self, member: usize, incarnation: u64, id: RequestId, response: &Command) -> Result<(), String> {
+    pub(super) fn reply(
+        &mut self,
+        member: usize,
+        incarnation: u64,
+        id: RequestId,
+        response: &Command,
+    ) -> Result<(), String> {
         let Some(kind) = self.clients.waiting.remove(&(member, incarnation, id)) else {
             return Err(format!("request {id:?} of n{member} is answered twice"));
         };

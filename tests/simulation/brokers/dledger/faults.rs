@@ -5,8 +5,8 @@ use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::raft::MemberId;
 use mqcontainer::raft;
 
-use super::draws::Fault;
 use super::member::RunningBroker;
+use super::scenario::Fault;
 use super::{SimEvent, World};
 use crate::disk::Crash;
 
@@ -144,7 +144,9 @@ impl World {
     /// The kernel of its machine refuses new connections: the others know that the process is gone.
     fn announce_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
         for member in (0..self.nodes.len()).filter(|member| *member != exited) {
-            let is_blocked = |direction: &(usize, usize)| self.partitioned.contains(direction) || self.raft_blocked.contains(direction);
+            let is_blocked = |direction: &(usize, usize)| {
+                self.partitioned.contains(direction) || self.raft_blocked.contains(direction)
+            };
             if is_blocked(&(exited, member)) || is_blocked(&(member, exited)) {
                 continue;
             }

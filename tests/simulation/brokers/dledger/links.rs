@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::protocol::ha::{Dialect, TransferHeader, Hello, LeaderInfo, Report, Welcome};
+use mqcontainer::protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
 use mqcontainer::protocol::ids::{BrokerId, Moment};
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::Step;
-use mqcontainer::replication::leading::Traffic;
+use mqcontainer::replication::leader_task::Traffic;
 use mqcontainer::replication::progress::{Replica, Session, SessionId};
 use mqcontainer::replication::sender::{LinkCloseReason, Sender, Step as Sends};
 use mqcontainer::store::ReadMode;
@@ -83,7 +83,9 @@ impl World {
     pub(super) fn on_link_message(&mut self, id: u64, to_leader: bool, message: LinkMessage) -> Result<(), String> {
         let Some(link) = self.links.get(&id) else { return Ok(()) };
         let (follower, leader, incarnations) = (link.follower, link.leader, link.incarnations);
-        if !self.is_current_incarnation(follower, incarnations.0) || !self.is_current_incarnation(leader, incarnations.1) {
+        if !self.is_current_incarnation(follower, incarnations.0)
+            || !self.is_current_incarnation(leader, incarnations.1)
+        {
             self.break_link(id);
             return Ok(());
         }
@@ -122,7 +124,8 @@ impl World {
             true => LinkEvent::Reported { session, end },
             false => {
                 let replica = Replica::Broker(BrokerId(i64::try_from(follower).unwrap() + 1));
-                let session_info = Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term };
+                let session_info =
+                    Session { replica, remote: None, since: now, start_offset: end, acknowledged: end, term };
                 LinkEvent::Opened { session, info: session_info, traffic: std::sync::Arc::new(Traffic::default()) }
             }
         };
@@ -133,7 +136,9 @@ impl World {
     fn on_welcome(&mut self, id: u64, (follower, leader): (usize, usize), welcome: &Welcome) {
         let now = self.steady(follower);
         let skips_truncation = self.bug == Some(Bug::SkipTruncation);
-        let Some(running) = self.nodes[follower].running.as_mut().filter(|running| running.link == Some(id)) else { return };
+        let Some(running) = self.nodes[follower].running.as_mut().filter(|running| running.link == Some(id)) else {
+            return;
+        };
         let log = running.log.clone();
         let agreed = match running.follower.on_welcome(now, welcome, &log) {
             Ok(agreed) => agreed,
@@ -141,8 +146,14 @@ impl World {
         };
         let (truncate_to, refused) = (agreed.truncate_to.filter(|_| !skips_truncation), log.rejected_frames);
         let epochs = Epochs::new(welcome.epochs.iter().copied());
-        running.handshake =
-            Some(Handshake { truncate_to, epochs, leader_info: welcome.reign, leader_end: welcome.end, refused, is_adopting_epochs: false });
+        running.handshake = Some(Handshake {
+            truncate_to,
+            epochs,
+            leader_info: welcome.reign,
+            leader_end: welcome.end,
+            refused,
+            is_adopting_epochs: false,
+        });
         let term = welcome.reign.map(|leader_info| leader_info.term);
         let (follower_end, leader_end) = (log.end, welcome.end);
         self.trace(|| format!("n{follower} at {follower_end} follows n{leader} at {leader_end}, cut: {truncate_to:?}"));
@@ -163,7 +174,9 @@ impl World {
 
     fn on_frame(&mut self, id: u64, follower: usize, head: TransferHeader, bytes: Bytes) {
         let now = self.steady(follower);
-        let Some(running) = self.nodes[follower].running.as_mut().filter(|running| running.link == Some(id)) else { return };
+        let Some(running) = self.nodes[follower].running.as_mut().filter(|running| running.link == Some(id)) else {
+            return;
+        };
         if let Err(closed) = running.follower.on_frame(now, &head) {
             return self.on_link_closed(id, follower, &closed);
         }
@@ -207,7 +220,8 @@ impl World {
                         let body = view.log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking);
                         let Some(body) = body.map_err(|error| format!("{error:?}"))? else { break };
                         sender.on_sent(now, body.len());
-                        outgoing.push((*id, LinkMessage::Frame(TransferHeader { epoch, at, length: body.len() }, body)));
+                        outgoing
+                            .push((*id, LinkMessage::Frame(TransferHeader { epoch, at, length: body.len() }, body)));
                     }
                     Ok(Sends::Heartbeat { epoch, at }) => {
                         sender.on_sent(now, 0);
@@ -255,7 +269,10 @@ impl World {
             if let Some(term) = term {
                 self.push_input(member, Input::Replication(LinkEvent::LogsCompared { term, end }));
             }
-            self.push_input(member, Input::Replication(LinkEvent::Following { leader, dialect: Dialect::Ours, leader_info }));
+            self.push_input(
+                member,
+                Input::Replication(LinkEvent::Following { leader, dialect: Dialect::Ours, leader_info }),
+            );
         }
     }
 
@@ -264,7 +281,8 @@ impl World {
         let never = Moment(i64::MAX);
         for _ in 0..4 {
             let now = self.steady(member);
-            let detects_change = self.rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
+            let detects_change =
+                self.rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
             let Some(running) = &mut self.nodes[member].running else { return never };
             if running.link_target != running.target && detects_change {
                 // Another one leads.
@@ -311,7 +329,8 @@ impl World {
         let (target, incarnation) = (running.target, running.incarnation);
         running.follower.set_term(target.0);
         let leader_incarnation = self.nodes[leader].running.as_ref().map(|other| other.incarnation);
-        let is_partitioned = self.partitioned.contains(&(member, leader)) || self.partitioned.contains(&(leader, member));
+        let is_partitioned =
+            self.partitioned.contains(&(member, leader)) || self.partitioned.contains(&(leader, member));
         let Some(running) = &mut self.nodes[member].running else { return false };
         running.link_target = target;
         let (Some(other), false) = (leader_incarnation, is_partitioned) else {
@@ -324,8 +343,16 @@ impl World {
         let hello = running.follower.on_connected(now, &log);
         running.link = Some(id);
         let last_arrival = [self.now; 2];
-        self.links
-            .insert(id, Link { follower: member, leader, incarnations: (incarnation, other), last_arrival, held: Default::default() });
+        self.links.insert(
+            id,
+            Link {
+                follower: member,
+                leader,
+                incarnations: (incarnation, other),
+                last_arrival,
+                held: Default::default(),
+            },
+        );
         self.coverage.record("links made");
         self.send_link_message(id, true, LinkMessage::Hello(hello));
         true
@@ -337,6 +364,10 @@ fn reset_link(running: &mut RunningBroker, now: Moment) -> Option<Input> {
     running.follower.on_disconnected(now);
     (running.link, running.handshake) = (None, None);
     let has_moved = running.link_target != running.target;
-    let disconnected = LinkEvent::Disconnected { leader: String::new(), reason: "the link is gone".to_owned(), leader_changed: has_moved };
+    let disconnected = LinkEvent::Disconnected {
+        leader: String::new(),
+        reason: "the link is gone".to_owned(),
+        leader_changed: has_moved,
+    };
     std::mem::take(&mut running.has_followed).then_some(Input::Replication(disconnected))
 }

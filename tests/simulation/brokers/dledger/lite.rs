@@ -1,8 +1,8 @@
 //! Worlds in which the clients of `lite/clients.rs` ask whoever leads, or believes so.
 
 use super::clients::RequestKind;
-use super::draws::Fault;
-use super::{SimEvent, World, run_world, new_world};
+use super::scenario::Fault;
+use super::{SimEvent, World, new_world, run_world};
 use crate::brokers::lite::clients::{Clients, LiteBug};
 use crate::brokers::lite::{JUMP_MILLIS, assert_bug_is_caught, expire_at_replica, run_seeds};
 
@@ -16,7 +16,8 @@ impl World {
             let now = self.now;
             self.nodes.iter_mut().for_each(|node| node.clock_offsets.push((now, node.clock_offset() + JUMP_MILLIS)));
         }
-        let (is_healed, triggers_bug, any_member) = (!self.is_fault_phase, self.is_fault_phase && self.rng.percent(10), self.random_member());
+        let (is_healed, triggers_bug, any_member) =
+            (!self.is_fault_phase, self.is_fault_phase && self.rng.percent(10), self.random_member());
         let Some(member) = self.leader() else { return };
         let (now, incarnation) = (self.clocks(member).wall, self.nodes[member].incarnations);
         let Some(clients) = &mut self.lite else { return };

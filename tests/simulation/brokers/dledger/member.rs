@@ -21,7 +21,7 @@ use mqcontainer::replication::sender::{LogState, Sender};
 use mqcontainer::store::{Progress, Store};
 
 use super::Bug;
-use super::mistakes::InjectionState;
+use super::bug_injection::InjectionState;
 use crate::disk::SimDisk;
 
 /// Small files, so that a run crosses several.
@@ -176,8 +176,7 @@ impl RunningBroker {
 
     /// Whether the next one may be stopped, or get another disk: what `/readyz` says.
     pub fn is_ready(&self) -> bool {
-        let has_leader =
-            self.machine.core.ha.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
+        let has_leader = self.machine.core.ha.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
         has_leader && !self.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
     }
 

@@ -18,33 +18,33 @@
 //!
 //! `SIM_SEED=n cargo test --test simulation dledger_seeds` repeats one seed, `SIM_SEEDS=n` (from `SIM_FROM`) runs so many.
 
-mod away;
+mod bug_injection;
 mod bugs;
-mod cleaning;
 mod clients;
+mod corruption;
 mod coverage;
-mod damage;
+mod data_loss;
 mod delayed;
-mod draws;
+mod disk_replacement;
 mod effects;
-mod envelopes;
 mod faults;
 mod links;
 mod lite;
-mod losses;
+mod long_outage;
 mod member;
-mod mistakes;
+mod metadata;
 mod operators;
+mod oracle;
 mod pop_admin;
 mod pops;
-mod replacing;
+mod raft_messages;
+mod retention;
+mod scenario;
 mod seeds;
-mod settings;
 mod timers;
 mod topic_changes;
 mod transactions;
 mod turn;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,22 +61,22 @@ use mqcontainer::protocol::raft::{MemberId, Message};
 use mqcontainer::raft::{self, HardState};
 use mqcontainer::store::{Job, Range};
 
-use crate::brokers::invariants::agreed::CommittedLog;
-use crate::brokers::invariants::elected::LeadersByTerm;
-use crate::brokers::invariants::promised;
-use crate::brokers::invariants::shown::VisibleEnds;
-use crate::brokers::invariants::voted::Votes;
-use crate::disk::{SimRng, Crash, SimDisk};
+use crate::brokers::invariants::durable_hard_state;
+use crate::brokers::invariants::log_agreement::CommittedLog;
+use crate::brokers::invariants::single_leader::LeadersByTerm;
+use crate::brokers::invariants::single_vote::Votes;
+use crate::brokers::invariants::visibility::VisibleEnds;
+use crate::disk::{Crash, SimDisk, SimRng};
 use bugs::Bug;
-use clients::{RequestKind, Clients, QUEUES};
+use clients::{Clients, QUEUES, RequestKind};
+use corruption::Corruption;
 use coverage::Coverage;
-use damage::Corruption;
 use delayed::DelayedMessages;
-use draws::Scenario;
-use links::{LinkMessage, Link};
+use disk_replacement::DiskReplacement;
+use links::{Link, LinkMessage};
 use member::RunningBroker;
-use replacing::DiskReplacement;
-use settings::MetadataState;
+use metadata::MetadataState;
+use scenario::Scenario;
 use turn::FileWrite;
 
 /// Noon of some day.
@@ -322,7 +322,8 @@ impl Node {
         let is_spare = member >= scenario.voters;
         let count = if is_spare { scenario.machines } else { scenario.voters };
         let learner_line = if is_spare { format!("raft.learners = [\"n{member}\"]") } else { String::new() };
-        let config_lines = format!("flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learner_line}", scenario.slave_read);
+        let config_lines =
+            format!("flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learner_line}", scenario.slave_read);
         Node {
             config: member::config(member, &member::peers(0..count), &config_lines),
             disk: SimDisk::new(rng.next()),
@@ -487,9 +488,12 @@ impl World {
             return Ok(());
         }
         match event {
-            SimEvent::Turn { member, incarnation } if self.is_current_incarnation(member, incarnation) => return self.run_due_turn(member),
+            SimEvent::Turn { member, incarnation } if self.is_current_incarnation(member, incarnation) => {
+                return self.run_due_turn(member);
+            }
             SimEvent::PollLinks { member, incarnation }
-                if self.is_current_incarnation(member, incarnation) && self.nodes[member].next_link_poll_at.is_some_and(|at| at <= self.now) =>
+                if self.is_current_incarnation(member, incarnation)
+                    && self.nodes[member].next_link_poll_at.is_some_and(|at| at <= self.now) =>
             {
                 self.nodes[member].next_link_poll_at = None;
                 return self.run_links(member);
@@ -502,28 +506,42 @@ impl World {
             SimEvent::WriteFile { member, incarnation, write } if self.is_current_incarnation(member, incarnation) => {
                 return self.write_file(member, incarnation, write);
             }
-            SimEvent::FileWritten { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => {
+            SimEvent::FileWritten { member, incarnation, input }
+                if self.is_current_incarnation(member, incarnation) =>
+            {
                 self.nodes[member].is_saving = false;
                 self.push_input(member, input);
             }
-            SimEvent::Input { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => self.push_input(member, input),
+            SimEvent::Input { member, incarnation, input } if self.is_current_incarnation(member, incarnation) => {
+                self.push_input(member, input)
+            }
             SimEvent::RaftMessage { from, to, message } => {
                 let from = MemberId(u32::try_from(from).unwrap());
                 self.push_input(to, Input::Event(Event::Raft(raft::Event::Message { from, message })));
             }
-            SimEvent::Pull { member, incarnation, pull } if self.is_current_incarnation(member, incarnation) => return self.execute_pull(member, pull),
-            SimEvent::ReadDelayed { member, incarnation, level, from } if self.is_current_incarnation(member, incarnation) => {
+            SimEvent::Pull { member, incarnation, pull } if self.is_current_incarnation(member, incarnation) => {
+                return self.execute_pull(member, pull);
+            }
+            SimEvent::ReadDelayed { member, incarnation, level, from }
+                if self.is_current_incarnation(member, incarnation) =>
+            {
                 self.read_delayed(member, level, from);
             }
-            SimEvent::Scan { member, incarnation, scan } if self.is_current_incarnation(member, incarnation) => self.scan(member, &*scan),
+            SimEvent::Scan { member, incarnation, scan } if self.is_current_incarnation(member, incarnation) => {
+                self.scan(member, &*scan)
+            }
             SimEvent::MemberCall { to, command, kind } => {
                 let is_running = self.send_request(to, command, kind.clone());
                 if !is_running {
                     self.on_request_lost(&kind);
                 }
             }
-            SimEvent::ProcessExited { member, exited, exited_incarnation } => self.on_process_exit(member, exited, exited_incarnation),
-            SimEvent::LinkMessage { link, to_leader, link_message } => return self.on_link_message(link, to_leader, link_message),
+            SimEvent::ProcessExited { member, exited, exited_incarnation } => {
+                self.on_process_exit(member, exited, exited_incarnation)
+            }
+            SimEvent::LinkMessage { link, to_leader, link_message } => {
+                return self.on_link_message(link, to_leader, link_message);
+            }
             SimEvent::Start { member } => return self.start(member),
             SimEvent::Kill { member } => self.crash(member, Crash::Process),
             SimEvent::RepairDisk { member } => self.repair_disk(member),
@@ -594,7 +612,7 @@ impl World {
         (node.committed, node.visible_ends, node.is_saving) = (PhysicalOffset(0), VisibleEnds::default(), false);
         node.ranges = [Range::default(); QUEUES];
         let saved_state = node.read_hard_state()?.ok_or(format!("n{member} starts without a file of promises"))?;
-        promised::check_monotone(&node.saved_state, &saved_state)?;
+        durable_hard_state::check_monotone(&node.saved_state, &saved_state)?;
         node.saved_state = saved_state;
         let (first, written) = running.machine.store.view().log_range();
         let committed = running.machine.store.committed();

@@ -1,8 +1,8 @@
 //! Worlds in which the client of `pops/admin.rs` asks whoever leads.
 
 use super::clients::RequestKind;
-use super::draws::Fault;
-use super::{SimEvent, World, run_world, new_world};
+use super::scenario::Fault;
+use super::{SimEvent, World, new_world, run_world};
 use crate::brokers::pops::admin::{AdminClient, run_seeds};
 
 const SEEDS: u64 = 3;

@@ -1,8 +1,8 @@
 //! Worlds in which the consumers of `pops/consumers.rs` ask whoever leads, or believes so.
 
 use super::clients::RequestKind;
-use super::draws::Fault;
-use super::{SimEvent, World, run_world, new_world};
+use super::scenario::Fault;
+use super::{SimEvent, World, new_world, run_world};
 use crate::brokers::pops::consumers::{Consumers, PopBug};
 use crate::brokers::pops::{assert_bug_is_caught, run_seeds};
 
@@ -12,7 +12,8 @@ impl World {
     pub(super) fn step_pop_consumers(&mut self) {
         let (pause, sends, any_member) = (self.random_below(20), self.rng.percent(20), self.random_member());
         self.schedule(pause, SimEvent::Pop);
-        let (now, is_load_finished, picks_any_member) = (self.wall(), self.is_load_finished(), self.is_fault_phase && self.rng.percent(5));
+        let (now, is_load_finished, picks_any_member) =
+            (self.wall(), self.is_load_finished(), self.is_fault_phase && self.rng.percent(5));
         let member = if picks_any_member { Some(any_member) } else { self.leader() };
         let (Some(member), Some(consumers)) = (member, &mut self.pops) else { return };
         if is_load_finished && consumers.check_done().is_ok() {

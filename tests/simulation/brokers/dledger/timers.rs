@@ -16,10 +16,10 @@ use mqcontainer::store::timers::{Delivery, DueTimer, ExternalProgress};
 use mqcontainer::store::{self, Append, NewMessage};
 
 use super::clients::RequestKind;
-use super::draws::Fault;
 use super::member::SEGMENT_BYTES;
+use super::scenario::Fault;
 use super::topic_changes::TopicChanges;
-use super::{SimEvent, World, run_world, new_world};
+use super::{SimEvent, World, new_world, run_world};
 
 const TOPIC: &str = "X";
 const SEEDS: u64 = 8;
@@ -67,7 +67,8 @@ impl Timers {
         let segment = usize::try_from(SEGMENT_BYTES).unwrap();
         loop {
             let file_end = (self.scanned_to / segment + 1) * segment;
-            for record in records(&log[self.scanned_to..file_end.min(log.len())], BodyCrc::Trust).map_while(Result::ok) {
+            for record in records(&log[self.scanned_to..file_end.min(log.len())], BodyCrc::Trust).map_while(Result::ok)
+            {
                 self.scanned_to += record.bytes.len();
                 self.check_record(&record)?;
             }
@@ -211,12 +212,17 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
 fn timers_of_a_group_come_once() {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let seeds =
+        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (mut delivered, mut recalled, mut rolled_forward, mut cancelled, mut failed) = (0, 0, 0, 0, Vec::new());
     for seed in seeds.clone() {
         match run(seed, None) {
             Ok(timers) => {
-                (delivered, recalled, rolled_forward) = (delivered + timers.delivered.len(), recalled + timers.recalled.len(), rolled_forward + timers.rolled_forward);
+                (delivered, recalled, rolled_forward) = (
+                    delivered + timers.delivered.len(),
+                    recalled + timers.recalled.len(),
+                    rolled_forward + timers.rolled_forward,
+                );
                 cancelled += timers.cancelled.len();
             }
             Err(violation) => {
@@ -235,8 +241,8 @@ fn timers_of_a_group_come_once() {
 #[test]
 fn injected_timer_bugs_are_caught() {
     for (bug, expected_violation) in [(Bug::TrustClock, "did not become equal"), (Bug::DeliverAtOnce, "comes again")] {
-        let violation =
-            (0..BUG_SEEDS).find_map(|seed| run(seed, Some(bug)).err().filter(|violation| violation.contains(expected_violation)));
+        let violation = (0..BUG_SEEDS)
+            .find_map(|seed| run(seed, Some(bug)).err().filter(|violation| violation.contains(expected_violation)));
         println!("{bug:?}: {}", violation.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }

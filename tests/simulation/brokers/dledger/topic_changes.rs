@@ -8,7 +8,7 @@ use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
 
 use super::World;
 use super::clients::RequestKind;
-use super::settings::create_topic;
+use super::metadata::create_topic;
 
 /// Queues of a topic that a send creates.
 const QUEUES_MAX: u64 = 4;

@@ -19,7 +19,7 @@ use super::clients::RequestKind;
 use super::member::SEGMENT_BYTES;
 use super::seeds::env_number;
 use super::topic_changes::TopicChanges;
-use super::{SimEvent, World, run_world, new_world};
+use super::{SimEvent, World, new_world, run_world};
 
 /// Where committed messages go.
 pub const TOPIC: &str = "X";
@@ -241,7 +241,10 @@ impl World {
         } else if transaction.is_readable || transaction.is_end_acknowledged {
             return Err(format!("n{member} asks about transaction {number}, which has ended"));
         }
-        self.schedule_end_transaction(HalfMessageRef { number, offsets: (header.tran_state_table_offset, header.commit_log_offset) });
+        self.schedule_end_transaction(HalfMessageRef {
+            number,
+            offsets: (header.tran_state_table_offset, header.commit_log_offset),
+        });
         Ok(())
     }
 }
@@ -266,7 +269,8 @@ fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
 #[test]
 fn transaction_seeds() {
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let seeds =
+        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (mut commits, mut checks, mut failed) = (0, 0, Vec::new());
     for seed in seeds {
         match run(seed, None) {
@@ -286,8 +290,8 @@ fn injected_transaction_bugs_are_caught() {
         (TransactionBug::CopyAsNewTransaction, "once too often"),
     ];
     for (bug, expected_violation) in bugs {
-        let caught =
-            (0..3 * SEEDS).find(|seed| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation)));
+        let caught = (0..3 * SEEDS)
+            .find(|seed| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation)));
         println!("{bug:?}: seed {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
-use mqcontainer::broker::engine::machine::{PrePersistHook, Host, Input, LogWrite};
+use mqcontainer::broker::engine::machine::{Host, Input, LogWrite, PrePersistHook};
 use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
@@ -23,7 +23,7 @@ use mqcontainer::raft::{self, HardState};
 use mqcontainer::store::{Job, ReadMode, View};
 
 use super::delayed;
-use super::member::{RunningBroker, FollowTarget, member_at};
+use super::member::{FollowTarget, RunningBroker, member_at};
 
 /// The local day of all runs.
 const DAY: i64 = 1;
@@ -122,11 +122,13 @@ impl Host for TurnEffects {
                 self.has_new_source |= source.is_some() && source != self.source;
                 self.source = source;
             }
-            Action::NotifyClient { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.transaction_checks.push(command),
+            Action::NotifyClient { command, .. } if command.code == CHECK_TRANSACTION_STATE => {
+                self.transaction_checks.push(command)
+            }
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::FindOffsets { search } => self.scans.push(crate::brokers::surroundings::offset_search(*search)),
+            Action::FindOffsets { search } => self.scans.push(crate::brokers::turn_effects::offset_search(*search)),
             Action::CallUpstream { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }

@@ -13,7 +13,11 @@ pub struct OrderChecker {
 
 impl OrderChecker {
     /// The next record: `(producer, sequence)` of its body, `(queue, number)` it has.
-    pub fn check_record(&mut self, (producer, sequence): (u64, u64), (queue, queue_offset): (i32, i64)) -> Result<(), String> {
+    pub fn check_record(
+        &mut self,
+        (producer, sequence): (u64, u64),
+        (queue, queue_offset): (i32, i64),
+    ) -> Result<(), String> {
         if let Some(before) = self.last_sequences.insert(producer, sequence).filter(|before| *before >= sequence) {
             return Err(format!("message {sequence} of producer {producer} is behind {before}"));
         }

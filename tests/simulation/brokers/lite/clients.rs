@@ -221,12 +221,16 @@ impl Clients {
             1 => json!({ "type": "TIMESTAMP", "value": 0 }),
             _ => json!({ "type": "POLICY", "value": 0 }),
         };
-        (subscription(client, "PARTIAL_ADD", &[topic], &option), RequestPurpose::Subscribe { client, topic, step: self.step })
+        (
+            subscription(client, "PARTIAL_ADD", &[topic], &option),
+            RequestPurpose::Subscribe { client, topic, step: self.step },
+        )
     }
 
     /// The clients listen to no notification, so a list has all that its client ever took.
     fn resend_subscriptions(&self, client: usize) -> Command {
-        let topics: Vec<usize> = (0..TOPICS).filter(|topic| self.subscriptions.contains_key(&(client, *topic))).collect();
+        let topics: Vec<usize> =
+            (0..TOPICS).filter(|topic| self.subscriptions.contains_key(&(client, *topic))).collect();
         let action = if self.bug == Some(LiteBug::ListTakesOver) { "PARTIAL_ADD" } else { "COMPLETE_ADD" };
         subscription(client, action, &topics, &json!({ "type": "POLICY", "value": 0 }))
     }
@@ -256,17 +260,25 @@ impl Clients {
         (ack, RequestPurpose::Other)
     }
 
-    pub fn on_response(&mut self, broker: BrokerIncarnation, purpose: RequestPurpose, response: &Command) -> Result<(), String> {
+    pub fn on_response(
+        &mut self,
+        broker: BrokerIncarnation,
+        purpose: RequestPurpose,
+        response: &Command,
+    ) -> Result<(), String> {
         if [response::TOPIC_NOT_EXIST, response::SUBSCRIPTION_GROUP_NOT_EXIST].contains(&response.code) {
             self.missing_codes.insert(response.code);
         }
         match purpose {
             _ if response.code != response::SUCCESS => {}
             RequestPurpose::Send(number) => {
-                self.messages[number].position = Some(message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1);
+                self.messages[number].position =
+                    Some(message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1);
             }
             RequestPurpose::Pop { client, step } => return self.on_pop_response(broker, (client, step), response),
-            RequestPurpose::Subscribe { client, topic, step } if self.is_exclusive => self.on_takeover(broker, 1 - client, topic, step),
+            RequestPurpose::Subscribe { client, topic, step } if self.is_exclusive => {
+                self.on_takeover(broker, 1 - client, topic, step)
+            }
             RequestPurpose::Subscribe { .. } | RequestPurpose::Other => {}
         }
         Ok(())
@@ -280,13 +292,20 @@ impl Clients {
         }
         // A takeover that waits for its time to be looked up may be overtaken by a later one.
         if let Some(state) = self.subscriptions.get_mut(&(former, topic))
-            && state.last_served.is_some_and(|(by, step)| by == broker && state.subscribed_at < step && step < requested_at)
+            && state
+                .last_served
+                .is_some_and(|(by, step)| by == broker && state.subscribed_at < step && step < requested_at)
         {
             state.evicted_at = Some(self.step);
         }
     }
 
-    fn on_pop_response(&mut self, broker: BrokerIncarnation, (client, requested_at): (usize, u64), response: &Command) -> Result<(), String> {
+    fn on_pop_response(
+        &mut self,
+        broker: BrokerIncarnation,
+        (client, requested_at): (usize, u64),
+        response: &Command,
+    ) -> Result<(), String> {
         let (pop_time, mut same_batch) = (response.ext.get("popTime").unwrap(), BTreeSet::new());
         for record in records(&response.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
             let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use mqcontainer::store::Store;
 
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 use clients::{Clients, EXPIRATION_MILLIS, LiteBug};
 
 /// The keys that let lite topics expire within a run.
@@ -31,7 +31,8 @@ fn env_number(name: &str) -> Option<u64> {
 /// Runs the seeds that are asked for, or the `usual` number of them.
 pub fn run_seeds(default_count: u64, run: RunSeed) {
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
+    let seeds = env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
     let (mut consumed, mut expiries, mut late_acks, mut failed) = (0, 0, 0, Vec::new());
     for seed in seeds {
         match run(seed, None) {

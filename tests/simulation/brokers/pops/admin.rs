@@ -17,7 +17,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 
 use super::consumers::command;
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 
 /// Group and topic.
 const GROUP_TOPIC_PAIRS: [(&str, &str); 2] = [("shop", "eu_orders"), ("shop_eu", "orders")];
@@ -144,7 +144,9 @@ impl AdminClient {
             self.plan_operation(pair);
         }
         let (command, purpose) = match (self.plan.front().copied(), self.rng.below(10)) {
-            (Some((pair, operation)), _) => (self.operation_command(pair, operation), RequestPurpose::Operate(pair, operation)),
+            (Some((pair, operation)), _) => {
+                (self.operation_command(pair, operation), RequestPurpose::Operate(pair, operation))
+            }
             _ if is_finishing => self.ack().unwrap_or_else(|| self.pop(pair, 32)),
             (_, 0..3) => self.send(pair),
             (_, 3..5) => self.ack().unwrap_or_else(|| self.pop(pair, 3)),
@@ -262,7 +264,12 @@ impl AdminClient {
     pub fn on_response(&mut self, request: u64, response: &Command) -> Result<(), String> {
         let Some((purpose, _)) = self.waiting.take_if(|_| request == self.requests) else { return Ok(()) };
         if self.is_tracing {
-            println!("       {purpose:?}: {} {:?} {:?}", response.code, response.remark, response.ext.get("msgOffsetInfo"));
+            println!(
+                "       {purpose:?}: {} {:?} {:?}",
+                response.code,
+                response.remark,
+                response.ext.get("msgOffsetInfo")
+            );
         }
         let offset_in = |field: &str| response.ext.get(field).and_then(|offset| offset.parse::<i64>().ok());
         match purpose {
@@ -336,11 +343,14 @@ impl AdminClient {
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<AdminClient, String>) {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse::<u64>().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
+    let seeds = env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
     let (mut operations, mut late_acks, mut failed) = (0, 0, Vec::new());
     for seed in seeds {
         match run(seed) {
-            Ok(client) => (operations, late_acks) = (operations + client.operations_with_in_flight, late_acks + client.late_acks),
+            Ok(client) => {
+                (operations, late_acks) = (operations + client.operations_with_in_flight, late_acks + client.late_acks)
+            }
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
     }
@@ -389,7 +399,9 @@ fn an_ordered_batch_with_two_retries_of_one_message_is_consumed() {
 
 #[test]
 fn injected_pop_admin_bugs_are_caught() {
-    for (bug, expected_violation) in [(PopAdminBug::SkipNothing, "it is Skipped"), (PopAdminBug::ResetSkips, "does not come")] {
+    for (bug, expected_violation) in
+        [(PopAdminBug::SkipNothing, "it is Skipped"), (PopAdminBug::ResetSkips, "does not come")]
+    {
         let is_caught = |seed| run(seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation));
         assert!((0..super::BUG_SEEDS).any(is_caught), "{bug:?} is not caught");
     }

@@ -194,13 +194,16 @@ impl Consumers {
 
     fn change_invisible_time(&mut self, delivery: Delivery, now: Millis) -> (Command, RequestPurpose) {
         let millis = self.rng.below(4) as i64 * 500;
-        let (until, message) = (now.plus(millis * GUARANTEED_INVISIBLE_PERCENT / 100), &mut self.messages[delivery.number]);
+        let (until, message) =
+            (now.plus(millis * GUARANTEED_INVISIBLE_PERCENT / 100), &mut self.messages[delivery.number]);
         if message.handle == delivery.handle {
             message.invisible_until = message.invisible_until.min(until);
         }
         let is_no_op = self.bug == Some(PopBug::ExtendNothing);
-        let mut change =
-            handle_command(if is_no_op { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME }, &delivery);
+        let mut change = handle_command(
+            if is_no_op { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME },
+            &delivery,
+        );
         change.ext.set("invisibleTime", millis);
         (change, RequestPurpose::ChangeInvisibleTime(delivery, until))
     }
@@ -219,8 +222,12 @@ impl Consumers {
 
     pub fn on_response(&mut self, purpose: RequestPurpose, response: &Command, now: Millis) -> Result<(), String> {
         match purpose {
-            RequestPurpose::Pop(topic) if response.code == response::SUCCESS => return self.on_pop_response(topic, response, now),
-            RequestPurpose::ChangeInvisibleTime(delivery, _) if response.code == response::NO_MESSAGE && self.responses_are_durable => {
+            RequestPurpose::Pop(topic) if response.code == response::SUCCESS => {
+                return self.on_pop_response(topic, response, now);
+            }
+            RequestPurpose::ChangeInvisibleTime(delivery, _)
+                if response.code == response::NO_MESSAGE && self.responses_are_durable =>
+            {
                 if self.current_message(&delivery, now).is_some() {
                     return Err(format!("the handle of message {} is refused: {}", delivery.number, delivery.handle));
                 }
@@ -253,9 +260,12 @@ impl Consumers {
             let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
             let (consumed, batch_offsets) =
                 (self.consumed.entry(handle.queue.0).or_default(), receipts.offsets(handle.source, handle.queue));
-            let is_unconsumed = |before| !consumed.contains(&before) && batch_offsets.iter().all(|offset| offset.0 != before);
+            let is_unconsumed =
+                |before| !consumed.contains(&before) && batch_offsets.iter().all(|offset| offset.0 != before);
             let follows_gap = batch_offsets[0] < handle.offset && !batch_offsets.contains(&(handle.offset + -1));
-            if topic == TOPICS[1] && ((0..handle.offset.0).any(is_unconsumed) || follows_gap && self.responses_are_durable) {
+            if topic == TOPICS[1]
+                && ((0..handle.offset.0).any(is_unconsumed) || follows_gap && self.responses_are_durable)
+            {
                 return Err(format!("message {number} overtakes another: {handle}"));
             }
             // The answer of a leader that was held up.

@@ -12,7 +12,7 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};
 
 use crate::brokers::timers::broker::Broker;
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 use consumers::{Consumers, PopBug, RequestPurpose};
 
 const BUG_SEEDS: u64 = 40;
@@ -23,11 +23,14 @@ const FAULTY_STEPS: usize = 600;
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
+    let seeds = env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(default_count), |seed| seed..seed + 1);
     let (mut finished, mut redeliveries, mut failed) = (0, 0, Vec::new());
     for seed in seeds {
         match run(seed) {
-            Ok(consumers) => (finished, redeliveries) = (finished + consumers.finished(), redeliveries + consumers.redeliveries),
+            Ok(consumers) => {
+                (finished, redeliveries) = (finished + consumers.finished(), redeliveries + consumers.redeliveries)
+            }
             Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
         }
     }
@@ -43,8 +46,8 @@ pub fn assert_bug_is_caught(bug: PopBug, run: fn(u64, Option<PopBug>) -> Result<
         PopBug::ExtendNothing => "while it is hidden",
         PopBug::NeverBlock => "overtakes",
     };
-    let seed =
-        (0..BUG_SEEDS).find(|seed| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation)));
+    let seed = (0..BUG_SEEDS)
+        .find(|seed| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(expected_violation)));
     println!("{bug:?} is caught with seed {}", seed.unwrap_or_else(|| panic!("{bug:?} is not caught")));
 }
 
@@ -58,7 +61,8 @@ fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
     let (mut consumers, mut rng) = (Consumers::new(seed, bug), SimRng::new(seed));
     consumers.responses_are_durable = responses_are_durable;
-    let sends = (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));
+    let sends =
+        (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));
     let mut pending: BTreeMap<_, RequestPurpose> = sends.collect();
     // The messages themselves are on disk. After a minute the consume queues are too, so a restart finds them cold.
     broker.advance(if seed.is_multiple_of(2) { 20_000 } else { 70_000 });

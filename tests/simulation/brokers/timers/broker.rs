@@ -4,11 +4,11 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
+use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::config::{self, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;
@@ -17,9 +17,9 @@ use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
 use mqcontainer::protocol::properties;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::remoting::ConnectionId;
-use mqcontainer::store::{ReadMode, Progress, ScanLimit, View};
+use mqcontainer::store::{Progress, ReadMode, ScanLimit, View};
 
-use crate::brokers::surroundings::{FileWrite, FileKind, TurnEffects};
+use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
 use crate::disk::{Crash, SimDisk};
 
 /// A whole second.
@@ -44,8 +44,9 @@ pub struct Broker {
 
 fn config(config_lines: &str) -> Arc<config::Broker> {
     let index = if config_lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
-    let text =
-        format!("[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{config_lines}\n");
+    let text = format!(
+        "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{config_lines}\n"
+    );
     let outside = HostEnv {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
@@ -67,7 +68,8 @@ fn open(config: &Arc<config::Broker>, disk: &SimDisk, now: Now) -> Machine {
 
 impl Broker {
     pub fn new(seed: u64, config_lines: &str) -> Broker {
-        let (config, disk, now) = (config(config_lines), SimDisk::new(seed), Now { wall: Millis(START_MILLIS), steady: Moment(0) });
+        let (config, disk, now) =
+            (config(config_lines), SimDisk::new(seed), Now { wall: Millis(START_MILLIS), steady: Moment(0) });
         let machine = open(&config, &disk, now);
         Broker {
             disk,
@@ -116,7 +118,8 @@ impl Broker {
             self.inputs.push(Input::Event(scan.run(&self.view())));
         }
         for (level, from) in effects.delayed_reads {
-            let units = read_delayed_entries(&self.view(), level, from, ReadMode::Blocking).map_err(|error| error.to_string());
+            let units =
+                read_delayed_entries(&self.view(), level, from, ReadMode::Blocking).map_err(|error| error.to_string());
             self.inputs.push(Input::Event(Event::DelayedRead { level, from, entries: units }));
         }
         for FileWrite { kind, content, before } in effects.files {
@@ -136,10 +139,12 @@ impl Broker {
     }
 
     fn collect_delivered(&mut self) {
-        let (from, all) = (QueueOffset(self.delivered.len() as i64), ScanLimit { messages: usize::MAX, bytes: usize::MAX });
+        let (from, all) =
+            (QueueOffset(self.delivered.len() as i64), ScanLimit { messages: usize::MAX, bytes: usize::MAX });
         for entry in self.view().scan_queue(TOPIC, QueueId(0), from, all, ReadMode::Blocking).unwrap().entries {
             let record = RecordView::parse(entry.record.as_ref().unwrap(), BodyCrc::Check).unwrap();
-            self.delivered.push((String::from_utf8_lossy(record.body).into_owned(), record.store_timestamp.0 - START_MILLIS));
+            self.delivered
+                .push((String::from_utf8_lossy(record.body).into_owned(), record.store_timestamp.0 - START_MILLIS));
         }
     }
 

@@ -11,14 +11,17 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 
-use crate::disk::{SimRng, Crash};
-use broker::{START_MILLIS, Broker, TOPIC};
+use crate::disk::{Crash, SimRng};
+use broker::{Broker, START_MILLIS, TOPIC};
 
 const DAY: i64 = 86_400_000;
 const RECALL_CONFIG: &str = "recallMessageEnable = true\ntimerMaxDelaySec = 99999999";
 
 fn assert_refused(response: &Command, code: i32, expected_remark: &str) {
-    assert!(response.code == code && response.remark.as_ref().is_some_and(|remark| remark.contains(expected_remark)), "{response:?}");
+    assert!(
+        response.code == code && response.remark.as_ref().is_some_and(|remark| remark.contains(expected_remark)),
+        "{response:?}"
+    );
 }
 
 #[test]
@@ -195,7 +198,11 @@ fn a_batch_torn_by_power_loss_resumes_where_it_stopped() {
         broker.crash(Crash::Power, 0);
         torn += usize::from((1..20).contains(&broker.delivered.len()));
         broker.advance(2_000);
-        assert!(broker.delivered.iter().map(|(body, _)| body.parse::<usize>().unwrap()).eq(0..20), "{}", broker.delivery_history());
+        assert!(
+            broker.delivered.iter().map(|(body, _)| body.parse::<usize>().unwrap()).eq(0..20),
+            "{}",
+            broker.delivery_history()
+        );
     }
     assert!(torn > 0);
 }
@@ -318,5 +325,7 @@ fn run(seed: u64) {
 fn timers_of_a_master_come_once() {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
+    env_number("SIM_SEED")
+        .map_or(from..from + env_number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1)
+        .for_each(run);
 }

@@ -16,12 +16,13 @@ use mqcontainer::protocol::{message_id, sys_flag};
 use mqcontainer::store::{ReadMode, ScanLimit};
 
 use super::broker::Broker;
-use crate::disk::{SimRng, Crash};
+use crate::disk::{Crash, SimRng};
 
 const SEEDS: u64 = 10;
 const TOPIC: &str = "changing";
 const QUEUES_MAX: u64 = 4;
-const CONFIG_LINES: &str = "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckInterval = 2000\ntransactionCheckMax = 100000";
+const CONFIG_LINES: &str =
+    "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckInterval = 2000\ntransactionCheckMax = 100000";
 
 struct World {
     seed: u64,
@@ -94,8 +95,11 @@ impl World {
             return;
         }
         let (id, mut command) = (number.to_string(), Command { code: request::END_TRANSACTION, ..Command::default() });
-        let half =
-            EndTransaction { tran_state_table_offset: offset, commit_log_offset: physical_offset, ..Default::default() };
+        let half = EndTransaction {
+            tran_state_table_offset: offset,
+            commit_log_offset: physical_offset,
+            ..Default::default()
+        };
         EndTransaction { producer_group: "p", commit_or_rollback: sys_flag::TRANSACTION_COMMIT, msg_id: &id, ..half }
             .encode(&mut command.ext);
         self.broker.push_command(command);
@@ -178,7 +182,8 @@ fn run(seed: u64) -> usize {
 fn topic_changes_of_a_master_apply_to_pending_messages() {
     let env_number = |name| std::env::var(name).ok().and_then(|env_number| env_number.parse().ok());
     let from = env_number("SIM_FROM").unwrap_or(0);
-    let seeds = env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let seeds =
+        env_number("SIM_SEED").map_or(from..from + env_number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let cancelled: usize = seeds.map(run).sum();
     println!("{cancelled} pending messages were cancelled");
     assert!(cancelled > 0);

@@ -1,12 +1,12 @@
 //! Delayed messages: when each is due, when it comes, and the other masters that take those of an acting slave.
 
-use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::broker::engine::action::AfterEscape;
+use mqcontainer::broker::read_delayed_entries;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
 use super::*;
-use crate::brokers::invariants::punctual;
+use crate::brokers::invariants::delayed_delivery;
 use crate::brokers::load::TOPIC;
 use crate::brokers::member::DELAY_LEVEL_MILLIS;
 
@@ -52,7 +52,10 @@ impl DelayedMessages {
 
     /// The leader's disk is gone, and with it the copies of messages that had come: no follower need have them.
     pub(super) fn on_leader_disk_change(&mut self) {
-        self.sent.values_mut().filter(|delayed| !delayed.deliveries.is_empty()).for_each(|delayed| delayed.deliveries.push(None));
+        self.sent
+            .values_mut()
+            .filter(|delayed| !delayed.deliveries.is_empty())
+            .for_each(|delayed| delayed.deliveries.push(None));
     }
 }
 
@@ -65,7 +68,8 @@ impl World {
         (level, from): (usize, QueueOffset),
     ) -> Result<(), String> {
         let now = self.clocks(member);
-        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation) else {
+        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation)
+        else {
             return Ok(());
         };
         let units = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
@@ -99,7 +103,8 @@ impl World {
             }
             at = PhysicalOffset(at.0 - at.0 % view.segment_bytes() + view.segment_bytes());
         }
-        due.into_iter().try_for_each(|(body, physical_offset)| self.on_delayed_delivery(member, &body, Some(physical_offset)))
+        due.into_iter()
+            .try_for_each(|(body, physical_offset)| self.on_delayed_delivery(member, &body, Some(physical_offset)))
     }
 
     /// A delayed message comes; where it is in the log, unless another master has it.
@@ -108,7 +113,7 @@ impl World {
         let clock_offset = self.delayed_messages.max_clock_offset(self.members[member].node, delayed.sent_at);
         let early = [delayed.due[0] - self.now, delayed.due[1] - self.now - clock_offset];
         if !self.corruption.is_body_corrupt(body) {
-            punctual::check_not_early(&body_id(body), early)?;
+            delayed_delivery::check_not_early(&body_id(body), early)?;
         }
         self.trace(|| format!("{member} delivers {}, due {early:?} ms later, to {physical_offset:?}", body_id(body)));
         self.coverage.delayed += 1;
@@ -125,7 +130,8 @@ impl World {
         incarnation: u64,
         (body, then): (Vec<u8>, AfterEscape),
     ) -> Result<(), String> {
-        let (is_stored, is_acknowledged) = (self.delayed_messages.rng.percent(85), self.delayed_messages.rng.percent(90));
+        let (is_stored, is_acknowledged) =
+            (self.delayed_messages.rng.percent(85), self.delayed_messages.rng.percent(90));
         if is_stored {
             self.coverage.escaped += 1;
             self.on_delayed_delivery(member, &body, None)?;
@@ -139,28 +145,39 @@ impl World {
     /// Where the oldest message is that waits for its time, or whose copy is not safe below `held`.
     pub(super) fn oldest_pending_delayed(&self, flushed: i64) -> Option<i64> {
         let is_safe = |position: &Option<i64>| position.is_none_or(|physical_offset| physical_offset < flushed);
-        let is_pending =
-            |body: &Vec<u8>| self.delayed_messages.sent.get(body).is_some_and(|delayed| !delayed.deliveries.iter().any(is_safe));
-        self.load.acknowledged.iter().filter(|message| is_pending(&message.body)).map(|message| message.physical_offset).min()
+        let is_pending = |body: &Vec<u8>| {
+            self.delayed_messages.sent.get(body).is_some_and(|delayed| !delayed.deliveries.iter().any(is_safe))
+        };
+        self.load
+            .acknowledged
+            .iter()
+            .filter(|message| is_pending(&message.body))
+            .map(|message| message.physical_offset)
+            .min()
     }
 
     /// In the end all have come that the leader had to keep.
     pub(super) fn check_delayed(&self) -> Result<(), String> {
         let Some(leader) = &self.members[LEADER].running else { return Ok(()) };
         let (view, log_start) = (leader.machine.store.view(), self.log_start(LEADER));
-        let is_expired_or_corrupt = |physical_offset: i64| physical_offset < log_start || self.corruption.corrupt_at(physical_offset);
+        let is_expired_or_corrupt =
+            |physical_offset: i64| physical_offset < log_start || self.corruption.corrupt_at(physical_offset);
         let exists = |position: &Option<i64>, body: &[u8]| {
             position.is_none_or(|physical_offset| {
                 let record = view.record_at(PhysicalOffset(physical_offset), ReadMode::Blocking).ok().flatten();
-                is_expired_or_corrupt(physical_offset) || record.is_some_and(|record| record.windows(body.len()).any(|part| part == body))
+                is_expired_or_corrupt(physical_offset)
+                    || record.is_some_and(|record| record.windows(body.len()).any(|part| part == body))
             })
         };
         let is_pending = |message: &&AcknowledgedMessage| {
             let delayed = self.delayed_messages.sent.get(&message.body);
             delayed.is_some_and(|delayed| !delayed.deliveries.iter().any(|position| exists(position, &message.body)))
         };
-        let acknowledged = self.load.acknowledged.iter().filter(|message| !is_expired_or_corrupt(message.physical_offset));
-        punctual::check_all_delivered(&acknowledged.filter(is_pending).map(|message| message.physical_offset).collect::<Vec<_>>())
+        let acknowledged =
+            self.load.acknowledged.iter().filter(|message| !is_expired_or_corrupt(message.physical_offset));
+        delayed_delivery::check_all_delivered(
+            &acknowledged.filter(is_pending).map(|message| message.physical_offset).collect::<Vec<_>>(),
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! Load, and what goes wrong.
 
 use super::*;
-use crate::brokers::invariants::owned;
+use crate::brokers::invariants::store_ownership;
 use crate::brokers::load::Message;
 
 /// A job that ends with its machine has made fewer changes to the disk.
@@ -48,7 +48,8 @@ impl World {
                 self.schedule(pause, SimEvent::Start { member });
             }
             4 | 5 => {
-                let other = self.members[usize::try_from(self.fault_rng.below(self.members.len() as u64)).unwrap()].node;
+                let other =
+                    self.members[usize::try_from(self.fault_rng.below(self.members.len() as u64)).unwrap()].node;
                 self.network.partitioned(node, other);
                 if self.fault_rng.percent(60) {
                     self.network.partitioned(other, node);
@@ -83,7 +84,9 @@ impl World {
 
     /// The jobs of a member end with its machine or process, in the midst of their work.
     fn interrupt_jobs(&mut self, member: usize) {
-        let Member { running: Some(RunningBroker { incarnation, .. }), node, .. } = &self.members[member] else { return };
+        let Member { running: Some(RunningBroker { incarnation, .. }), node, .. } = &self.members[member] else {
+            return;
+        };
         let (incarnation, disk) = (*incarnation, self.disks[*node].clone());
         let is_own_job = |_: &(i64, u64), event: &mut SimEvent| {
             let SimEvent::Job { member: job_member, incarnation: job_incarnation, .. } = event else { return false };
@@ -155,7 +158,8 @@ impl World {
             return false;
         }
         let node = self.members[member].node;
-        let (now, seed, changes) = (self.clocks(member), self.interruption_rng.next(), self.interruption_rng.below(STARTUP_DISK_CHANGES_MAX));
+        let (now, seed, changes) =
+            (self.clocks(member), self.interruption_rng.next(), self.interruption_rng.below(STARTUP_DISK_CHANGES_MAX));
         self.trace(|| format!("{member} starts, and ends after {changes} changes to its disk"));
         let disk = self.disks[node].clone();
         disk.crash_after_changes(changes, |disk| drop(self.members[member].start(disk, now, seed, None)));
@@ -196,10 +200,12 @@ impl World {
             return Ok(());
         }
         if has_foreign_store {
-            return owned::check(member, true, true);
+            return store_ownership::check(member, true, true);
         }
         if let Some(running) = &self.members[member].running {
-            self.trace(|| format!("{member} starts: {} {:?}", running.machine.store.written(), running.log.epochs.list()));
+            self.trace(|| {
+                format!("{member} starts: {} {:?}", running.machine.store.written(), running.log.epochs.list())
+            });
         }
         if member == LEADER
             && let Some(running) = &self.members[member].running
@@ -226,7 +232,7 @@ impl World {
                 file.zero(offset_in_file, 64).unwrap();
             }
             Some(Bug::DeleteBeforeCheckpoint) => {
-                let expired = cleaning::log_files(disk, &broker, last - last % segment);
+                let expired = retention::log_files(disk, &broker, last - last % segment);
                 expired.iter().for_each(|path| disk.remove(path).unwrap());
             }
             Some(Bug::CountFromZero) => self.delete_quiet_queue_files(disk),

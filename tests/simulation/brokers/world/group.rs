@@ -8,7 +8,7 @@ use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::protocol::json;
 
 use super::*;
-use crate::brokers::surroundings::Call;
+use crate::brokers::turn_effects::Call;
 
 /// So often the NameServer is asked who is there.
 const LISTING_INTERVAL_MILLIS: i64 = 1_000;
@@ -45,7 +45,9 @@ impl Group {
 impl World {
     /// A broker has started: without joining a slave knows its leader.
     pub(super) fn set_initial_upstream(&mut self, member: usize) {
-        if let Some(running) = self.members[member].running.as_mut().filter(|_| !self.uses_pre_online && member != LEADER) {
+        if let Some(running) =
+            self.members[member].running.as_mut().filter(|_| !self.uses_pre_online && member != LEADER)
+        {
             running.upstream = Some(LEADER);
         }
     }
@@ -64,9 +66,10 @@ impl World {
             // What cuts a machine off from another one may cut it off from the NameServer.
             let reaches_name_server = !self.network.has_outbound_partition(member.node) || self.group.rng.percent(20);
             if reaches_name_server
-                && member.running.as_ref().is_some_and(|running| {
-                    !matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. })
-                })
+                && member
+                    .running
+                    .as_ref()
+                    .is_some_and(|running| !matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. }))
             {
                 *until = self.now + self.group.expiry;
             }
@@ -103,7 +106,12 @@ impl World {
     }
 
     /// The tasks beside the core ask something.
-    pub(super) fn send_query(&mut self, (from, incarnation): (usize, u64), (to, code): (usize, i32), kind: RequestKind) {
+    pub(super) fn send_query(
+        &mut self,
+        (from, incarnation): (usize, u64),
+        (to, code): (usize, i32),
+        kind: RequestKind,
+    ) {
         let id = self.register_call((from, incarnation), 3_000, kind);
         self.deliver_request(id, (from, to), Command { code, ..Command::default() });
     }
@@ -154,8 +162,12 @@ impl World {
         let Some((member, incarnation, kind)) = self.group.calls.remove(&call) else { return Ok(()) };
         let event = match (kind, response) {
             (RequestKind::ByCore(then), response) => Event::CallCompleted { then, response },
-            (RequestKind::LogEnd, response) => Event::MasterStatus(response.map_or(UpstreamStatus::Unreachable, |response| master_log_end(&response))),
-            (RequestKind::DelayOffsets, Ok(response)) if response.code == response::SUCCESS && self.is_replicating(member) => {
+            (RequestKind::LogEnd, response) => {
+                Event::MasterStatus(response.map_or(UpstreamStatus::Unreachable, |response| master_log_end(&response)))
+            }
+            (RequestKind::DelayOffsets, Ok(response))
+                if response.code == response::SUCCESS && self.is_replicating(member) =>
+            {
                 Event::MetadataFetched(Fetched::DelayOffsets(response.body.to_bytes().to_vec()))
             }
             (RequestKind::DelayOffsets, _) => return Ok(()),
@@ -165,7 +177,10 @@ impl World {
 
     /// Whether a member's log is a copy of its leader's: only then the task that follows tables asks for them.
     pub(super) fn is_replicating(&self, member: usize) -> bool {
-        self.members[member].running.as_ref().is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
+        self.members[member]
+            .running
+            .as_ref()
+            .is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
     }
 
     /// A master that lets followers in for the first time begins an epoch; what it has not was allowed to be lost.
@@ -175,15 +190,19 @@ impl World {
             return Ok(());
         }
         running.has_led = true;
-        let (end, epoch) = (running.machine.store.written(), running.log.epochs.newest().map_or(0, |epoch| epoch.number));
+        let (end, epoch) =
+            (running.machine.store.written(), running.log.epochs.newest().map_or(0, |epoch| epoch.number));
         let listed_members = running.members_at_promotion.take().unwrap_or_default();
         self.trace(|| format!("{member} leads: {end} epoch {epoch}, {listed_members:?} were named"));
         if self.uses_pre_online {
             self.coverage.promotions += 1;
-            let others =
-                listed_members.0.keys().filter(|id| **id != BrokerId::MASTER).filter_map(|id| usize::try_from(id.0).ok());
+            let others = listed_members
+                .0
+                .keys()
+                .filter(|id| **id != BrokerId::MASTER)
+                .filter_map(|id| usize::try_from(id.0).ok());
             let held: Vec<_> = others.map(|other| (other, self.acknowledged_held_by(other, end.0))).collect();
-            survived::check(end.0, &held)?;
+            master_completeness::check(end.0, &held)?;
         }
         self.load.truncate(end.0);
         self.rebase_acknowledged()?;
@@ -202,7 +221,7 @@ impl World {
         let view = running.machine.store.view();
         let holds = |message: &&crate::brokers::load::AcknowledgedMessage| {
             let record = view.record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking).ok().flatten();
-            record.is_some_and(|record| copies::contains_body(&record, &message.body))
+            record.is_some_and(|record| divergence::contains_body(&record, &message.body))
         };
         self.load.acknowledged_from(from).filter(holds).map(|message| message.physical_offset).collect()
     }
@@ -211,5 +230,7 @@ impl World {
 /// What a master says of its log; one that says nothing counts as away.
 fn master_log_end(response: &Command) -> UpstreamStatus {
     let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).ok().filter(|status| status.master);
-    status.map_or(UpstreamStatus::Unreachable, |status| UpstreamStatus::EndsAt(PhysicalOffset(status.master_commit_log_max_offset)))
+    status.map_or(UpstreamStatus::Unreachable, |status| {
+        UpstreamStatus::EndsAt(PhysicalOffset(status.master_commit_log_max_offset))
+    })
 }

@@ -3,7 +3,7 @@
 use mqcontainer::replication::epochs::Epochs;
 
 use super::*;
-use crate::brokers::member::{Handshake, ReplicatedRange, HandshakeStep};
+use crate::brokers::member::{Handshake, HandshakeStep, ReplicatedRange};
 
 /// Frames a link carries at a time, as a socket's buffer would.
 const FRAMES_PER_STEP: usize = 8;
@@ -166,7 +166,12 @@ impl World {
         self.send(link, Direction::ToFollower, LinkMessage::End);
     }
 
-    pub(super) fn on_link_message(&mut self, link: LinkId, direction: Direction, message: LinkMessage) -> Result<(), String> {
+    pub(super) fn on_link_message(
+        &mut self,
+        link: LinkId,
+        direction: Direction,
+        message: LinkMessage,
+    ) -> Result<(), String> {
         let Some(endpoints) = self.network.links.get(&link).cloned() else { return Ok(()) };
         if matches!(message, LinkMessage::End) {
             self.network.mark_closed(link, direction);
@@ -180,10 +185,16 @@ impl World {
             (Direction::ToLeader, LinkMessage::Report(report)) => self.on_report(link, &endpoints, report),
             (Direction::ToLeader, _) => {
                 running.senders.retain(|(id, ..)| *id != link);
-                self.deliver_input(member, incarnation, Input::Replication(LinkEvent::Closed { session: SessionId(link.0) }))
+                self.deliver_input(
+                    member,
+                    incarnation,
+                    Input::Replication(LinkEvent::Closed { session: SessionId(link.0) }),
+                )
             }
             (Direction::ToFollower, _) if running.link != Some(link) => Ok(()),
-            (Direction::ToFollower, LinkMessage::Welcome(welcome)) => self.on_welcome(member, incarnation, link, &welcome),
+            (Direction::ToFollower, LinkMessage::Welcome(welcome)) => {
+                self.on_welcome(member, incarnation, link, &welcome)
+            }
             (Direction::ToFollower, LinkMessage::Frame(head, body)) => self.on_frame(member, link, head, body),
             (Direction::ToFollower, _) => {
                 running.link = None;
@@ -209,7 +220,7 @@ impl World {
             return self.deliver_input(leader, incarnation, Input::Replication(greeting));
         }
         if leader == LEADER {
-            admitted::check(running.has_led)?;
+            follower_admission::check(running.has_led)?;
         }
         running.senders.push((link, Sender::new(options, Dialect::Ours, None, now), false));
         let welcome = Welcome { end: running.log.end, epochs: running.log.epochs.list().to_vec(), reign: None };
@@ -243,7 +254,13 @@ impl World {
     }
 
     /// The leader has greeted: the log is cut back if need be, then the epochs are written, then bytes may come.
-    pub(super) fn on_welcome(&mut self, member: usize, incarnation: u64, link: LinkId, welcome: &Welcome) -> Result<(), String> {
+    pub(super) fn on_welcome(
+        &mut self,
+        member: usize,
+        incarnation: u64,
+        link: LinkId,
+        welcome: &Welcome,
+    ) -> Result<(), String> {
         let (now, skips_truncation) = (self.steady(), self.bug == Some(Bug::SkipTruncation));
         let Some(running) = &mut self.members[member].running else { return Ok(()) };
         let log = running.log.clone();
@@ -267,7 +284,11 @@ impl World {
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         let Some(to) = truncate_to else {
             running.handshake = Some(Handshake::AdoptEpochs(epochs.clone()));
-            return self.deliver_input(member, incarnation, Input::Replication(LinkEvent::AdoptEpochs { epochs, term: None }));
+            return self.deliver_input(
+                member,
+                incarnation,
+                Input::Replication(LinkEvent::AdoptEpochs { epochs, term: None }),
+            );
         };
         if skips_truncation && member != LEADER {
             let report = mqcontainer::protocol::ha::Report { epoch: 0, end: log.end };
@@ -285,7 +306,13 @@ impl World {
         self.truncate_follower(member, incarnation, to)
     }
 
-    pub(super) fn on_frame(&mut self, member: usize, link: LinkId, head: TransferHeader, body: Bytes) -> Result<(), String> {
+    pub(super) fn on_frame(
+        &mut self,
+        member: usize,
+        link: LinkId,
+        head: TransferHeader,
+        body: Bytes,
+    ) -> Result<(), String> {
         let now = self.clocks(member);
         let Some(running) = &mut self.members[member].running else { return Ok(()) };
         if running.follower.on_frame(now.steady, &head).is_err() {
@@ -309,7 +336,12 @@ impl World {
         self.coverage.frames_fetched_by_master += u64::from(member == LEADER);
         if let Some(link) = self.network.links.get(&link) {
             let end = head.at + i64::try_from(body.len()).unwrap();
-            running.unverified_ranges.push(ReplicatedRange { leader: link.leader, incarnation: link.incarnation, at: head.at, end });
+            running.unverified_ranges.push(ReplicatedRange {
+                leader: link.leader,
+                incarnation: link.incarnation,
+                at: head.at,
+                end,
+            });
         }
         running.on_bytes_received(now, (head.epoch, head.at), body);
         self.turn_unless_busy(member)
@@ -341,9 +373,11 @@ impl World {
         let read =
             |store: &mqcontainer::store::Store| store.view().log_bytes(at, len, ReadMode::Blocking).ok().flatten();
         match (read(&leader.machine.store), read(&follower.machine.store)) {
-            (Some(leader_bytes), Some(follower_bytes)) => {
-                prefix::check(at.0, &self.corruption.mask_corruption(at, leader_bytes), &self.corruption.mask_corruption(at, follower_bytes))
-            }
+            (Some(leader_bytes), Some(follower_bytes)) => prefix::check(
+                at.0,
+                &self.corruption.mask_corruption(at, leader_bytes),
+                &self.corruption.mask_corruption(at, follower_bytes),
+            ),
             _ => Ok(()),
         }
     }

@@ -6,15 +6,15 @@
 //! delays.rs  delayed messages     folders.rs  wrong folders     replacing.rs  new disks, one after the other
 //! ```
 
-mod cleaning;
-mod copies;
-mod damage;
+mod corruption;
 mod delays;
+mod disk_replacement;
+mod divergence;
 mod faults;
-mod folders;
+mod foreign_store;
 mod group;
 mod links;
-mod replacing;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,13 +40,14 @@ use mqcontainer::store::{Job, ReadMode};
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::invariants::{
-    acknowledged, admitted, converged, counted, epochs, kept, prefix, replicated, survived,
+    acknowledged, converged, epochs, follower_admission, master_completeness, offset_continuity, prefix, replicated,
+    safe_truncation,
 };
 use crate::brokers::load::{AcknowledgedMessage, Load};
-use crate::brokers::member::{RunningBroker, Member, config};
-use crate::brokers::network::{LinkId, LinkMessage, Network, Direction};
-use crate::brokers::surroundings::{FileWrite, FileKind, TurnEffects};
-use crate::disk::{SimRng, Crash, SimDisk};
+use crate::brokers::member::{Member, RunningBroker, config};
+use crate::brokers::network::{Direction, LinkId, LinkMessage, Network};
+use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
+use crate::disk::{Crash, SimDisk, SimRng};
 
 /// When every run begins.
 const START_MILLIS: i64 = 1_700_000_000_000;
@@ -196,8 +197,16 @@ impl Coverage {
     /// A range of seeds that never met one of these proves little.
     pub fn assert_complete(&self) {
         // Logs are seldom cut since a master asks its slaves first: of 300 seeds none may have it. A planted mistake shows that it happens.
-        let faults = [self.power_failures, self.process_crashes, self.partitions, self.retention_runs, self.clock_steps];
-        let pre_online = [self.promotions, self.frames_fetched_by_master, self.followers_rejected, self.divergences, self.disks_changed, self.flipped_bits];
+        let faults =
+            [self.power_failures, self.process_crashes, self.partitions, self.retention_runs, self.clock_steps];
+        let pre_online = [
+            self.promotions,
+            self.frames_fetched_by_master,
+            self.followers_rejected,
+            self.divergences,
+            self.disks_changed,
+            self.flipped_bits,
+        ];
         let others = [self.delayed, self.escaped, self.foreign_stores, self.leader_disks_replaced, self.acknowledged];
         assert!(faults.into_iter().chain(pre_online).chain(others).all(|count| count > 0), "{self:?}");
     }
@@ -237,13 +246,13 @@ pub struct World {
     /// Whether the leader may come back with another disk.
     changes_disks: bool,
     group: group::Group,
-    divergence: copies::Divergence,
+    divergence: divergence::Divergence,
     is_healing: bool,
     bug: Option<Bug>,
-    corruption: damage::Corruption,
+    corruption: corruption::Corruption,
     delayed_messages: delays::DelayedMessages,
-    foreign_store: folders::ForeignStore,
-    disk_replacement: replacing::DiskReplacement,
+    foreign_store: foreign_store::ForeignStore,
+    disk_replacement: disk_replacement::DiskReplacement,
     pub coverage: Coverage,
 }
 
@@ -287,7 +296,13 @@ impl World {
         let member = |(id, flush): (u64, &&str)| {
             let role = if id == 0 { "SYNC_MASTER" } else { "SLAVE" };
             let config_lines = format!("brokerRole = \"{role}\"\nflushDiskType = \"{flush}\"\n{group}{acting}");
-            Member { config: config(id, &config_lines), node: node(id), running: None, incarnations: 0, next_turn_at: None }
+            Member {
+                config: config(id, &config_lines),
+                node: node(id),
+                running: None,
+                incarnations: 0,
+                next_turn_at: None,
+            }
         };
         let members: Vec<Member> = (0..).zip(&flushes).map(member).collect();
         World {
@@ -306,11 +321,11 @@ impl World {
             down_until: vec![0; members.len()],
             group: group::Group::new(members.len(), SimRng::new(rng.next())),
             clock_rng: SimRng::new(rng.next()),
-            divergence: copies::Divergence::new(members.len(), SimRng::new(rng.next())),
-            corruption: damage::Corruption::new(SimRng::new(rng.next())),
+            divergence: divergence::Divergence::new(members.len(), SimRng::new(rng.next())),
+            corruption: corruption::Corruption::new(SimRng::new(rng.next())),
             delayed_messages: delays::DelayedMessages::new(members.len(), SimRng::new(rng.next())),
-            foreign_store: folders::ForeignStore::new(),
-            disk_replacement: replacing::DiskReplacement::new(members.len(), SimRng::new(rng.next()), bug),
+            foreign_store: foreign_store::ForeignStore::new(),
+            disk_replacement: disk_replacement::DiskReplacement::new(members.len(), SimRng::new(rng.next()), bug),
             turn_rng: SimRng::new(rng.next()),
             members,
             network: Network::default(),
@@ -373,7 +388,9 @@ impl World {
     fn handle_event(&mut self, event: SimEvent) -> Result<(), String> {
         match event {
             SimEvent::Wake { member, incarnation } => {
-                if self.members[member].next_turn_at != Some(self.now) || !self.is_current_incarnation(member, incarnation) {
+                if self.members[member].next_turn_at != Some(self.now)
+                    || !self.is_current_incarnation(member, incarnation)
+                {
                     return Ok(());
                 }
                 self.members[member].next_turn_at = None;
@@ -392,8 +409,12 @@ impl World {
             }
             SimEvent::WriteFile { member, incarnation, write } => self.write_file(member, incarnation, write),
             SimEvent::LinkMessage { link, direction, message } => self.on_link_message(link, direction, message),
-            SimEvent::LinkInput { member, incarnation, incoming } => self.deliver_input(member, incarnation, Input::Replication(incoming)),
-            SimEvent::ReadDelayed { member, incarnation, level, from } => self.read_delayed(member, incarnation, (level, from)),
+            SimEvent::LinkInput { member, incarnation, incoming } => {
+                self.deliver_input(member, incarnation, Input::Replication(incoming))
+            }
+            SimEvent::ReadDelayed { member, incarnation, level, from } => {
+                self.read_delayed(member, incarnation, (level, from))
+            }
             SimEvent::Scan { member, incarnation, scan } => self.scan(member, incarnation, &*scan),
             SimEvent::Escaped { member, incarnation, then, result } => {
                 self.deliver_input(member, incarnation, Input::Event(Event::Escaped { then, result }))
@@ -508,7 +529,8 @@ impl World {
     }
 
     fn scan(&mut self, member: usize, incarnation: u64, scan: &dyn Scan) -> Result<(), String> {
-        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation) else {
+        let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation)
+        else {
             return Ok(());
         };
         let event = scan.run(&running.machine.store.view());
@@ -541,7 +563,8 @@ impl World {
             self.call(member, incarnation, call);
         }
         for (to, response) in effects.replies {
-            let pending_call = self.members[member].running.as_mut().and_then(|running| running.pending_calls.remove(&to));
+            let pending_call =
+                self.members[member].running.as_mut().and_then(|running| running.pending_calls.remove(&to));
             if let Some(call) = pending_call {
                 self.respond_to_call(member, call, response);
                 continue;
@@ -558,8 +581,11 @@ impl World {
         let Some(message) = self.load.on_response(self.now, request, response)? else { return Ok(()) };
         let Some(running) = &self.members[LEADER].running else { return Ok(()) };
         // It need not be in its queue yet.
-        let record =
-            running.machine.store.view().log_bytes(PhysicalOffset(message.physical_offset), HEADER_BYTES, ReadMode::Blocking);
+        let record = running.machine.store.view().log_bytes(
+            PhysicalOffset(message.physical_offset),
+            HEADER_BYTES,
+            ReadMode::Blocking,
+        );
         let header = record.ok().flatten().and_then(|record| RecordHeader::parse(&record).ok());
         let header = header.ok_or(format!("no record at {}", message.physical_offset))?;
         let end = message.physical_offset + i64::try_from(header.total_size).unwrap();
@@ -621,9 +647,12 @@ impl World {
         self.check_queue_offsets()?;
         let Some(leader) = &self.members[LEADER].running else { return Ok(()) };
         let log_start = self.log_start(LEADER);
-        let must_exist = |message: &&AcknowledgedMessage| message.physical_offset >= log_start && !self.corruption.corrupt_at(message.physical_offset);
+        let must_exist = |message: &&AcknowledgedMessage| {
+            message.physical_offset >= log_start && !self.corruption.corrupt_at(message.physical_offset)
+        };
         for message in self.load.acknowledged.iter().filter(must_exist) {
-            let record = leader.machine.store.view().record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking);
+            let record =
+                leader.machine.store.view().record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking);
             let record = record.ok().flatten().ok_or(format!("the message at {} is gone", message.physical_offset))?;
             if !record.windows(message.body.len()).any(|window| window == message.body) {
                 return Err(format!("the message at {} has another body", message.physical_offset));
@@ -643,10 +672,10 @@ impl World {
         for (queue, newest) in self.load.offsets.highest_offsets() {
             let (topic, queue) = crate::brokers::load::topic_and_queue(queue);
             let next = leader.get(topic).and_then(|queues| queues.get(&queue)).copied().unwrap_or(0);
-            counted::check_next(queue, next, newest)?;
+            offset_continuity::check_next(queue, next, newest)?;
         }
         let leader = self.corruption.comparable_ends(leader);
         let ends = |member| self.corruption.comparable_ends(ends(member));
-        (1..self.members.len()).try_for_each(|member| counted::check_follower(member, &leader, &ends(member)))
+        (1..self.members.len()).try_for_each(|member| offset_continuity::check_follower(member, &leader, &ends(member)))
     }
 }

@@ -55,8 +55,11 @@ fn candidates_are_ranked_by_epoch_then_offset_then_priority() {
         world.kill_replica(1);
         world.advance(100);
         assert_eq!(world.groups()[0].in_sync, [expected], "{second} against {third}");
-        let notified: Vec<_> =
-            world.notifications.iter().map(|(to, notice)| (to.as_str(), numeric_field(notice, "masterBrokerId"))).collect();
+        let notified: Vec<_> = world
+            .notifications
+            .iter()
+            .map(|(to, notice)| (to.as_str(), numeric_field(notice, "masterBrokerId")))
+            .collect();
         assert_eq!(notified, [("replica2:1", Some(expected)), ("replica3:1", Some(expected))]);
     };
     check("epoch=1 maxOffset=10", "epoch=1 maxOffset=3221225482", 3);
@@ -66,7 +69,11 @@ fn candidates_are_ranked_by_epoch_then_offset_then_priority() {
 
 #[test]
 fn slaves_are_ranked_by_heartbeats_sent_after_the_kill() {
-    let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT, &format!("{NATIVE_HEARTBEAT} maxOffset=20"), &format!("{NATIVE_HEARTBEAT} maxOffset=10")]);
+    let mut world = World::with_group(
+        1,
+        1,
+        &[NATIVE_HEARTBEAT, &format!("{NATIVE_HEARTBEAT} maxOffset=20"), &format!("{NATIVE_HEARTBEAT} maxOffset=10")],
+    );
     world.run_until("the next heartbeats are near", |world| world.now % 250 == 200);
     world.notifications.clear();
     world.kill_replica(1);
@@ -86,7 +93,8 @@ fn out_of_sync_replica_is_elected_only_with_unclean_election() {
     let group = world.groups().remove(0);
     assert_eq!((group.master, group.master_epoch, group.in_sync), (None, 2, vec![1, 2]));
     assert_eq!(
-        ["brokerId=-1", "brokerId=4", "brokerId=4 designateElect=true"].map(|who| world.call_leader(1002, who, "").code),
+        ["brokerId=-1", "brokerId=4", "brokerId=4 designateElect=true"]
+            .map(|who| world.call_leader(1002, who, "").code),
         [2004, 2012, 2012]
     );
     assert_eq!(world.call_leader(1009, "", "enableElectUncleanMaster=true").code, 0);
@@ -97,11 +105,13 @@ fn out_of_sync_replica_is_elected_only_with_unclean_election() {
 fn suspected_log_loss_makes_election_wait_for_all_replicas() {
     let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
     world.kill_replica(2);
-    world.replica(1).heartbeat_fields = "life=2 knownEpoch=2 spentEpoch=1 inDoubt=true epoch=1 maxOffset=100".to_owned();
+    world.replica(1).heartbeat_fields =
+        "life=2 knownEpoch=2 spentEpoch=1 inDoubt=true epoch=1 maxOffset=100".to_owned();
     world.advance(20_000);
     assert_eq!(world.master(), None);
     *world.replica(2) = Default::default();
-    world.replica(2).heartbeat_fields = "life=2 knownEpoch=1 spentEpoch=1 inDoubt=true epoch=1 maxOffset=200".to_owned();
+    world.replica(2).heartbeat_fields =
+        "life=2 knownEpoch=1 spentEpoch=1 inDoubt=true epoch=1 maxOffset=200".to_owned();
     world.advance(1_000);
     assert_eq!(world.master(), None, "its log may still grow");
     world.replica(2).heartbeat_fields += " knownEpoch=2";

@@ -63,7 +63,10 @@ fn corrupt_file_is_rejected_and_deleted_file_is_replicated_again() {
         }
     }
     let single_node_config = World::new(1, 1).nodes.remove(0).config;
-    assert!(matches!(Machine::<()>::open(single_node_config, Some(&file), Moment(0), 1), Err(OpenError::MembershipMismatch { .. })));
+    assert!(matches!(
+        Machine::<()>::open(single_node_config, Some(&file), Moment(0), 1),
+        Err(OpenError::MembershipMismatch { .. })
+    ));
     world.kill(0);
     world.nodes[0].file = None;
     world.start(0);

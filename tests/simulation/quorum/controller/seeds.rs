@@ -36,7 +36,10 @@ fn acknowledged_changes_are_never_lost() {
         }
         epochs += world.master_by_epoch.len() as u64;
     }
-    assert!(acknowledged > 10 * seeds && epochs > 2 * seeds, "too little happened: {acknowledged} answers, {epochs} epochs");
+    assert!(
+        acknowledged > 10 * seeds && epochs > 2 * seeds,
+        "too little happened: {acknowledged} answers, {epochs} epochs"
+    );
 }
 
 fn inject_fault(world: &mut World) {

@@ -130,7 +130,10 @@ impl World {
 
     pub fn add_replica(&mut self, heartbeat_fields: &str) {
         let id = numeric_field(&self.call_leader(1012, "", ""), "nextBrokerId").unwrap();
-        assert_eq!(self.call_leader(1013, &format!("appliedBrokerId={id} registerCheckCode=replica{id}:1;7"), "").code, 0);
+        assert_eq!(
+            self.call_leader(1013, &format!("appliedBrokerId={id} registerCheckCode=replica{id}:1;7"), "").code,
+            0
+        );
         self.replicas.insert(id, Replica { heartbeat_fields: heartbeat_fields.to_owned(), ..Replica::default() });
         self.advance(HEARTBEAT_MILLIS + 100);
     }
@@ -244,16 +247,20 @@ impl World {
                 self.handle_output(node, output);
             }
         }
-        let lease_holders = self.replicas.values().filter(|replica| !replica.is_killed && replica.leased_until > self.now);
+        let lease_holders =
+            self.replicas.values().filter(|replica| !replica.is_killed && replica.leased_until > self.now);
         assert!(lease_holders.count() <= 1, "two leases at {}", self.now);
     }
 
     fn send_heartbeats(&mut self) {
         for (&id, Replica { heartbeat_fields, unreachable_controllers, .. }) in &self.replicas {
-            let fields =
-                format!("brokerId={id} brokerAddr=replica{id}:1 heartbeatTimeoutMills={TIMEOUT_MILLIS} {heartbeat_fields}");
+            let fields = format!(
+                "brokerId={id} brokerAddr=replica{id}:1 heartbeatTimeoutMills={TIMEOUT_MILLIS} {heartbeat_fields}"
+            );
             let (heartbeat, reply) = (command(904, &fields, ""), Caller::Replica { id, sent_at: self.now });
-            for (_, node) in self.nodes.iter_mut().enumerate().filter(|(node, _)| !unreachable_controllers.contains(node)) {
+            for (_, node) in
+                self.nodes.iter_mut().enumerate().filter(|(node, _)| !unreachable_controllers.contains(node))
+            {
                 node.inbox.push((
                     self.now,
                     Input::Request { connection: id.unsigned_abs(), command: heartbeat.clone(), reply },
@@ -272,8 +279,13 @@ impl World {
             }
             Output::Respond { reply: Caller::Replica { id, sent_at: sent }, command } => {
                 let Some(lease) = numeric_field(&command, "leaseMillis") else { return };
-                let (epoch, master) = (numeric_field(&command, "masterEpoch").unwrap(), numeric_field(&command, "masterBrokerId"));
-                assert_eq!(*self.master_by_epoch.entry(epoch).or_insert(master), master, "two masters of epoch {epoch}");
+                let (epoch, master) =
+                    (numeric_field(&command, "masterEpoch").unwrap(), numeric_field(&command, "masterBrokerId"));
+                assert_eq!(
+                    *self.master_by_epoch.entry(epoch).or_insert(master),
+                    master,
+                    "two masters of epoch {epoch}"
+                );
                 let replica = self.replica(id);
                 (replica.leased_until, replica.last_response) = (replica.leased_until.max(sent + lease), command);
             }
@@ -281,14 +293,17 @@ impl World {
                 let to = usize::from(parse_index(&address, "controller").unwrap());
                 if !self.blocked_links.contains(&(from, to)) && !self.rng.permille(self.loss_permille) {
                     let connection = PEER_CONNECTIONS + from as u64;
-                    self.nodes[to].inbox.push((deliver_at, Input::Request { connection, command, reply: Caller::Oneway }));
+                    self.nodes[to]
+                        .inbox
+                        .push((deliver_at, Input::Request { connection, command, reply: Caller::Oneway }));
                 }
             }
             Output::Notify { address, command } => self.notifications.push((address, command)),
             Output::Probe { address, probe } => {
                 let controller = parse_index(&address, "controller")
                     .is_some_and(|node| self.nodes[usize::from(node)].machine.is_none());
-                if controller || parse_index(&address, "replica").is_some_and(|id| self.replicas[&id.into()].is_killed) {
+                if controller || parse_index(&address, "replica").is_some_and(|id| self.replicas[&id.into()].is_killed)
+                {
                     self.nodes[from].inbox.push((deliver_at, Input::ProbeRefused { probe }));
                 }
             }

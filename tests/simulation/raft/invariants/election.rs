@@ -8,7 +8,9 @@ pub struct Leaders(BTreeMap<i32, (usize, u64)>);
 impl Leaders {
     pub fn record_leader(&mut self, term: i32, member: usize, incarnation: u64) -> Result<(), String> {
         match self.0.insert(term, (member, incarnation)) {
-            Some(previous) => Err(format!("term {term} is led by n{member} in life {incarnation}, and by {previous:?}")),
+            Some(previous) => {
+                Err(format!("term {term} is led by n{member} in life {incarnation}, and by {previous:?}"))
+            }
             None => Ok(()),
         }
     }

@@ -41,7 +41,10 @@ impl Memberships {
     /// A member is elected among these.
     pub fn check_elected(&self, member: usize, membership: &Membership) -> Result<(), String> {
         if membership.id < self.newest_superseded {
-            return Err(format!("n{member} is elected among {membership:?}, and a majority had {:?}", self.newest_superseded));
+            return Err(format!(
+                "n{member} is elected among {membership:?}, and a majority had {:?}",
+                self.newest_superseded
+            ));
         }
         match membership.voters.iter().any(|voter| crate::raft::member::index(*voter) == member) {
             true => Ok(()),
@@ -59,7 +62,13 @@ fn multi_voter_changes_and_stale_membership_elections_are_detected() {
         membership
     };
     let mut memberships = Memberships::default();
-    assert_eq!((memberships.record_saved(&membership_at(1, &[0, 1, 2])), memberships.record_saved(&membership_at(2, &[0, 1, 2, 3]))), (Ok(()), Ok(())));
+    assert_eq!(
+        (
+            memberships.record_saved(&membership_at(1, &[0, 1, 2])),
+            memberships.record_saved(&membership_at(2, &[0, 1, 2, 3]))
+        ),
+        (Ok(()), Ok(()))
+    );
     assert!(memberships.record_saved(&membership_at(2, &[0, 1])).is_err());
     assert!(memberships.record_saved(&membership_at(3, &[0, 1, 2, 3, 4, 5])).is_err());
     assert!(memberships.record_saved(&membership_at(3, &[0, 1, 2, 4])).is_err());

@@ -1,13 +1,13 @@
 //! What must hold, one file each, every one with a history that it must catch.
 
 pub mod committed;
-pub mod complete;
+pub mod convergence;
 pub mod election;
+pub mod leader_completeness;
 pub mod lease;
 pub mod matching;
 pub mod members;
 pub mod monotone;
-pub mod promised;
+pub mod persistence;
 pub mod quorum;
 pub mod votes;
-pub mod whole;

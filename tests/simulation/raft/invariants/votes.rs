@@ -24,6 +24,9 @@ impl Votes {
 #[test]
 fn second_vote_in_a_term_is_detected() {
     let mut votes = Votes::default();
-    assert_eq!((votes.record_vote(0, 3, 1), votes.record_vote(0, 3, 1), votes.record_vote(0, 4, 2)), (Ok(()), Ok(()), Ok(())));
+    assert_eq!(
+        (votes.record_vote(0, 3, 1), votes.record_vote(0, 3, 1), votes.record_vote(0, 4, 2)),
+        (Ok(()), Ok(()), Ok(()))
+    );
     assert!(votes.record_vote(0, 3, 2).is_err());
 }

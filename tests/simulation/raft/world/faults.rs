@@ -1,12 +1,12 @@
 //! Writes, operators, faults, and their end.
 
-use mqcontainer::raft::{SuspectedLogLoss, Event, HardState, MemberChange};
+use mqcontainer::raft::{Event, HardState, MemberChange, SuspectedLogLoss};
 
-use super::{CONVERGENCE_TIMEOUT, SimEvent, OPTIONS, SECOND, World};
+use super::{CONVERGENCE_TIMEOUT, OPTIONS, SECOND, SimEvent, World};
 use crate::raft::bugs::Bug;
 use crate::raft::invariants::lease;
 use crate::raft::log::Log;
-use crate::raft::member::{Process, AssignedRole, id, index};
+use crate::raft::member::{AssignedRole, Process, id, index};
 
 impl World {
     pub(super) fn start(&mut self, member: usize) -> Result<(), String> {
@@ -38,19 +38,25 @@ impl World {
         let may_write = |member: &usize| {
             let machine = &self.machines[*member];
             machine.process.as_ref().is_some_and(|process| match (self.bug, process.role) {
-                (Some(Bug::IgnoreLease), AssignedRole::Lead { .. }) => process.raft.role() == mqcontainer::raft::Role::Leader,
+                (Some(Bug::IgnoreLease), AssignedRole::Lead { .. }) => {
+                    process.raft.role() == mqcontainer::raft::Role::Leader
+                }
                 _ => process.raft.may_accept_writes(machine.local_time(self.now)),
             })
         };
-        let Some(running) = self.running_process(writer).filter(|running| running.stopped_until <= self.now) else { return Ok(()) };
+        let Some(running) = self.running_process(writer).filter(|running| running.stopped_until <= self.now) else {
+            return Ok(());
+        };
         let AssignedRole::Lead { term } = running.role else { return Ok(()) };
         let is_opened = self.machines[writer].log.epochs.newest().is_some_and(|epoch| epoch.number == term);
         if running.disk_failed || !may_write(&writer) || !is_opened {
             return Ok(());
         }
         // One that is stopped takes nothing; when it runs again its lease is over, or it is the only one.
-        let is_running = |member: &usize| self.running_process(*member).is_some_and(|process| process.stopped_until <= self.now);
-        let lease_holders: Vec<usize> = (0..self.machines.len()).filter(|member| is_running(member) && may_write(member)).collect();
+        let is_running =
+            |member: &usize| self.running_process(*member).is_some_and(|process| process.stopped_until <= self.now);
+        let lease_holders: Vec<usize> =
+            (0..self.machines.len()).filter(|member| is_running(member) && may_write(member)).collect();
         lease::check(writer, &lease_holders)?;
         self.coverage.hit("writes taken");
         let length = self.producer_rng.between(1, 9);
@@ -68,8 +74,9 @@ impl World {
             return Ok(());
         }
         self.schedule(pause, SimEvent::OperatorAction);
-        let leaders = (0..self.machines.len())
-            .filter(|member| self.running_process(*member).is_some_and(|process| matches!(process.role, AssignedRole::Lead { .. })));
+        let leaders = (0..self.machines.len()).filter(|member| {
+            self.running_process(*member).is_some_and(|process| matches!(process.role, AssignedRole::Lead { .. }))
+        });
         let Some(leader) = leaders.max() else { return Ok(()) };
         let other = id(self.fault_rng.below(self.machines.len()));
         let local_time = self.machines[leader].local_time(self.now);
@@ -80,7 +87,10 @@ impl World {
         let (voters, learners) = (&process.raft.membership().voters, &process.raft.membership().learners);
         let (is_voter, is_learner) = (voters.contains(&other), learners.contains(&other));
         if self.fault_rng.permille(300) {
-            if self.running_process(leader).is_some_and(|process| process.raft.check_transfer(local_time, other).is_ok()) {
+            if self
+                .running_process(leader)
+                .is_some_and(|process| process.raft.check_transfer(local_time, other).is_ok())
+            {
                 self.coverage.hit("transfers begun");
             }
             return self.handle_event(leader, Event::Transfer { to: other });
@@ -101,7 +111,9 @@ impl World {
             Ok(_) if change == MemberChange::RemoveVoter(id(leader)) => {
                 self.coverage.hit("leaders that removed themselves");
             }
-            Ok(_) if is_learner && matches!(change, MemberChange::AddVoter(_)) => self.coverage.hit("learners made voters"),
+            Ok(_) if is_learner && matches!(change, MemberChange::AddVoter(_)) => {
+                self.coverage.hit("learners made voters")
+            }
             Ok(_) => self.coverage.hit("changes begun"),
             Err(_) => self.coverage.hit("changes refused"),
         }
@@ -159,7 +171,9 @@ impl World {
     }
 
     fn break_disk(&mut self, member: usize) -> Result<(), String> {
-        let Some(process) = self.machines[member].process.as_mut().filter(|process| !process.disk_failed) else { return Ok(()) };
+        let Some(process) = self.machines[member].process.as_mut().filter(|process| !process.disk_failed) else {
+            return Ok(());
+        };
         if process.stopped_until > self.now {
             return Ok(());
         }
@@ -172,11 +186,11 @@ impl World {
     /// Both happen to a minority at a time: what a majority has lost nobody can bring back.
     fn lose_power(&mut self, member: usize) -> Result<(), String> {
         // One that never heard of the group's leader cannot tell an emptied member from a new one.
-        let all_have_seen_a_leader = self
-            .machines
-            .iter()
-            .all(|machine| machine.hard_state.membership.voters.is_empty() || machine.hard_state.membership.id.term.0 > 0);
-        let (keeps_acknowledged, wipes_disk) = (self.sync_flush, self.wipes_disks && self.loss_rng.permille(300) && all_have_seen_a_leader);
+        let all_have_seen_a_leader = self.machines.iter().all(|machine| {
+            machine.hard_state.membership.voters.is_empty() || machine.hard_state.membership.id.term.0 > 0
+        });
+        let (keeps_acknowledged, wipes_disk) =
+            (self.sync_flush, self.wipes_disks && self.loss_rng.permille(300) && all_have_seen_a_leader);
         if (keeps_acknowledged && !wipes_disk) || self.running_process(member).is_none() {
             return self.crash(member, keeps_acknowledged);
         }
@@ -188,7 +202,10 @@ impl World {
         match wipes_disk {
             true => {
                 machine.lose_acknowledged(SuspectedLogLoss::Unknown, |log| *log = Log::default());
-                machine.hard_state = HardState { suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..machine.initial_hard_state.clone() };
+                machine.hard_state = HardState {
+                    suspected_log_loss: Some(SuspectedLogLoss::Unknown),
+                    ..machine.initial_hard_state.clone()
+                };
                 self.votes.forget(member);
                 self.coverage.hit("disks replaced by empty ones");
             }
@@ -203,7 +220,8 @@ impl World {
 
     /// Whether a majority of every membership that somebody has would still lack nothing.
     fn may_lose_data(&self, target: usize) -> bool {
-        let lacks_data = |member: usize| member == target || self.machines[member].hard_state.suspected_log_loss.is_some();
+        let lacks_data =
+            |member: usize| member == target || self.machines[member].hard_state.suspected_log_loss.is_some();
         self.machines.iter().all(|machine| {
             let voters = &machine.hard_state.membership.voters;
             voters.iter().filter(|voter| lacks_data(index(**voter))).count() * 2 < voters.len().max(1)
@@ -249,7 +267,11 @@ impl World {
             let is_cut = self.network.is_cut(exited, member) || self.network.is_cut(member, exited);
             // A refusal needs a way there and back; silence needs none.
             let detects_exit = !is_cut || self.bug == Some(Bug::BuryTheLiving);
-            let Some(incarnation) = self.running_process(member).map(|incarnation| incarnation.incarnation).filter(|_| detects_exit) else { continue };
+            let Some(incarnation) =
+                self.running_process(member).map(|incarnation| incarnation.incarnation).filter(|_| detects_exit)
+            else {
+                continue;
+            };
             let delay = self.fault_rng.between(300, 5_000);
             self.schedule(delay, SimEvent::ProcessExited { member, incarnation, subject: exited, exited_incarnation });
         }
@@ -264,7 +286,12 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn on_process_exit(&mut self, member: usize, exited: usize, exited_incarnation: u64) -> Result<(), String> {
+    pub(super) fn on_process_exit(
+        &mut self,
+        member: usize,
+        exited: usize,
+        exited_incarnation: u64,
+    ) -> Result<(), String> {
         // In order with its messages: of a later life nothing has been heard.
         let has_restarted = self.machines[exited].incarnations != exited_incarnation;
         if has_restarted {

@@ -8,7 +8,7 @@ use super::{SimEvent, World};
 use crate::raft::bugs::Bug;
 use crate::raft::invariants::committed::CommittedLog;
 use crate::raft::log::Record;
-use crate::raft::member::{Link, AssignedRole, id, index};
+use crate::raft::member::{AssignedRole, Link, id, index};
 use crate::raft::network::{StreamId, StreamMessage};
 
 /// Microseconds after which a follower looks at its link again.
@@ -20,7 +20,10 @@ const FRAME_RECORDS: usize = 16;
 impl World {
     /// A follower looks at its link before long.
     pub(super) fn schedule_link_check(&mut self, member: usize, after: i64) {
-        let Some(running) = self.machines[member].process.as_mut().filter(|running| !running.link_check_scheduled) else { return };
+        let Some(running) = self.machines[member].process.as_mut().filter(|running| !running.link_check_scheduled)
+        else {
+            return;
+        };
         running.link_check_scheduled = true;
         let incarnation = running.incarnation;
         self.schedule(after, SimEvent::CheckLink { member, incarnation });
@@ -60,9 +63,15 @@ impl World {
         if matches!(message, StreamMessage::Report { .. }) && self.network.is_late() {
             // Once more from the depth of some queue, when there may be another term and the link is gone.
             let delay = self.network.long_delay();
-            self.schedule(delay, SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message.clone(), from, to });
+            self.schedule(
+                delay,
+                SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message.clone(), from, to },
+            );
         }
-        self.schedule(at - self.now, SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message, from, to });
+        self.schedule(
+            at - self.now,
+            SimEvent::StreamDelivery { rng_stream: id, to_leader, stream_message: message, from, to },
+        );
     }
 
     pub(super) fn on_stream_message(
@@ -88,7 +97,8 @@ impl World {
 
     /// A follower greets a leader, which turns away those of another term.
     fn on_hello(&mut self, member: usize, stream: StreamId, from: usize, term: i32) -> Result<(), String> {
-        let is_member = self.running_process(member).is_some_and(|process| process.raft.membership().contains(id(from)));
+        let is_member =
+            self.running_process(member).is_some_and(|process| process.raft.membership().contains(id(from)));
         if !is_member || !self.has_role(member, AssignedRole::Lead { term }) || !self.has_begun_epoch(member, term) {
             self.send_on_stream(stream, false, StreamMessage::End);
             return Ok(());
@@ -199,7 +209,10 @@ impl World {
             }
         }
         if is_learner && self.bug == Some(Bug::CountLearner) {
-            let voters = self.running_process(member).map(|process| process.raft.membership().voters.clone()).unwrap_or_default();
+            let voters = self
+                .running_process(member)
+                .map(|process| process.raft.membership().voters.clone())
+                .unwrap_or_default();
             credited.0 = voters.into_iter().map(index).find(|voter| *voter != member).unwrap_or(from);
         }
         let end = World::position(durable);
@@ -289,9 +302,17 @@ impl World {
         self.schedule(delay, SimEvent::Synced { member, incarnation, end, truncations });
     }
 
-    pub(super) fn on_fsync_finished(&mut self, member: usize, incarnation: u64, end: i64, truncations: u64) -> Result<(), String> {
+    pub(super) fn on_fsync_finished(
+        &mut self,
+        member: usize,
+        incarnation: u64,
+        end: i64,
+        truncations: u64,
+    ) -> Result<(), String> {
         let machine = &mut self.machines[member];
-        let Some(running) = machine.process.as_mut().filter(|running| running.incarnation == incarnation) else { return Ok(()) };
+        let Some(running) = machine.process.as_mut().filter(|running| running.incarnation == incarnation) else {
+            return Ok(());
+        };
         running.is_syncing = false;
         if running.disk_failed {
             return Ok(());

@@ -4,7 +4,7 @@
 //! act.rs  what the core wants done     links.rs  the log's way from leader to follower     faults.rs  writes, operators, faults, healing
 //! ```
 
-mod act;
+mod actions;
 mod faults;
 mod links;
 
@@ -16,13 +16,13 @@ use mqcontainer::raft::{Action, Event, HardState, Membership, Message, Options, 
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
 use crate::raft::invariants::committed::CommittedLog;
+use crate::raft::invariants::convergence;
 use crate::raft::invariants::election::Leaders;
 use crate::raft::invariants::matching::LogMatching;
 use crate::raft::invariants::members::Memberships;
 use crate::raft::invariants::votes::Votes;
-use crate::raft::invariants::whole;
 use crate::raft::log::Log;
-use crate::raft::member::{Process, Machine, id};
+use crate::raft::member::{Machine, Process, id};
 use crate::raft::network::{Network, StreamId, StreamMessage};
 use crate::support::chance::Chance;
 
@@ -283,10 +283,16 @@ impl World {
                 self.on_save_finished(member, incarnation, hard_state, (is_persisted, is_reported))
             }
             SimEvent::AppendMarker { member, incarnation: _, term } => self.append_term_marker(member, term),
-            SimEvent::Synced { member, incarnation, end, truncations } => self.on_fsync_finished(member, incarnation, end, truncations),
+            SimEvent::Synced { member, incarnation, end, truncations } => {
+                self.on_fsync_finished(member, incarnation, end, truncations)
+            }
             SimEvent::CheckLink { member, incarnation: _ } => self.check_link(member),
-            SimEvent::StreamDelivery { rng_stream, to_leader, stream_message, from, to } => self.on_stream_message(rng_stream, to_leader, stream_message, from, to.0),
-            SimEvent::ProcessExited { member, incarnation: _, subject, exited_incarnation } => self.on_process_exit(member, subject, exited_incarnation),
+            SimEvent::StreamDelivery { rng_stream, to_leader, stream_message, from, to } => {
+                self.on_stream_message(rng_stream, to_leader, stream_message, from, to.0)
+            }
+            SimEvent::ProcessExited { member, incarnation: _, subject, exited_incarnation } => {
+                self.on_process_exit(member, subject, exited_incarnation)
+            }
             SimEvent::Start { member } => self.start(member),
             SimEvent::Write => self.write(),
             SimEvent::OperatorAction => self.run_operator_action(),
@@ -362,7 +368,7 @@ impl World {
     fn check_converged(&self) -> Result<(), String> {
         let status = |machine: &Machine| {
             let process = machine.process.as_ref()?;
-            Some(whole::MemberStatus {
+            Some(convergence::MemberStatus {
                 term: process.raft.term().0,
                 chain_hash: machine.log.records.last().map_or(0, |record| record.chain_hash),
                 end: machine.log.end(),
@@ -373,11 +379,11 @@ impl World {
         let accepts_writes = |machine: &&Machine| {
             machine.process.as_ref().is_some_and(|process| process.raft.may_accept_writes(machine.local_time(self.now)))
         };
-        let Some(leader) = self.machines.iter().find(accepts_writes) else { return whole::check(None, &[]) };
-        let Some(process) = &leader.process else { return whole::check(None, &[]) };
+        let Some(leader) = self.machines.iter().find(accepts_writes) else { return convergence::check(None, &[]) };
+        let Some(process) = &leader.process else { return convergence::check(None, &[]) };
         let members = process.raft.membership().members().map(crate::raft::member::index);
         let members: Option<Vec<_>> = members.map(|member| status(&self.machines[member])).collect();
-        whole::check(status(leader), &members.ok_or("a member does not live")?)
+        convergence::check(status(leader), &members.ok_or("a member does not live")?)
     }
 }
 

@@ -93,11 +93,13 @@ impl Core {
             }
             PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
-                let offsets = ConsumerOffsets::from_json(&response.body.to_bytes()).map_err(|error| error.to_string())?;
+                let offsets =
+                    ConsumerOffsets::from_json(&response.body.to_bytes()).map_err(|error| error.to_string())?;
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
-                let raised = self.consumption.offsets.merge_from_slave(now, offsets, |topic| topics.get(topic).is_some());
+                let raised =
+                    self.consumption.offsets.merge_from_slave(now, offsets, |topic| topics.get(topic).is_some());
                 tracing::info!(broker = %self.turn.identity, raised, ?version, "took consumer offsets of a slave over");
                 // It gets offsets sooner than bytes.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
@@ -226,7 +228,8 @@ impl Leadership {
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
         let needs_source_log = self.group.pre_online.as_ref().is_some_and(PreOnline::needs_source_log);
-        let Some(ha_address) = EpochCacheResponse::decode(&response.ext).ok().and_then(|header| header.ha_server_address)
+        let Some(ha_address) =
+            EpochCacheResponse::decode(&response.ext).ok().and_then(|header| header.ha_server_address)
         else {
             return if needs_source_log { Err(EMPTY_RESYNC_SOURCE.to_owned()) } else { Ok(None) };
         };
@@ -263,7 +266,12 @@ impl Leadership {
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, needs: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match needs {
-            Requirement::Write | Requirement::GiveBack | Requirement::Lock | Requirement::Read | Requirement::Position | Requirement::Online => true,
+            Requirement::Write
+            | Requirement::GiveBack
+            | Requirement::Lock
+            | Requirement::Read
+            | Requirement::Position
+            | Requirement::Online => true,
             Requirement::Source => !turn.is_slave(),
             Requirement::Nothing | Requirement::Tables | Requirement::Rewind | Requirement::Ends => false,
         };

@@ -42,7 +42,8 @@ const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 pub const SLAVE_WAIT_MILLIS: i64 = 5_000;
 
 /// How a master that gives way is freed of a slave that does not come back.
-const CHANGE_SOURCE_HINT: &str = "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
+const CHANGE_SOURCE_HINT: &str =
+    "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
 
 /// Whom a master waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -240,7 +241,9 @@ impl PreOnline {
     ) -> Step {
         let member_name = describe_member(member, address);
         let stage = match stage {
-            Stage::CatchUp { until, end: previous_end, since } if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS => {
+            Stage::CatchUp { until, end: previous_end, since }
+                if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS =>
+            {
                 let since = if end > previous_end { now } else { since };
                 if end > previous_end && previous_end.0 >= 0 {
                     self.stalls.remove(&member);
@@ -292,7 +295,9 @@ impl PreOnline {
         if is_past_deadline && !self.is_query_in_flight {
             let SlavesFile { needs_resync: gives_way, source, .. } = self.awaited.slaves;
             let may_be_source = |slave: BrokerId| gives_way && source.is_none_or(|source| source == slave);
-            self.on_handshake.retain(|slave, _| reported.contains_key(slave) || !self.failed.contains(slave) || may_be_source(*slave));
+            self.on_handshake.retain(|slave, _| {
+                reported.contains_key(slave) || !self.failed.contains(slave) || may_be_source(*slave)
+            });
         }
         let mut members = self.on_handshake.clone();
         members.extend(reported);
@@ -420,7 +425,8 @@ impl PreOnline {
             match source {
                 None if *gives_way => return self.wait(None, "a slave whose copy of the log counts"),
                 Some(source) if !self.compared.contains(source) => {
-                    return self.wait(None, &format!("broker {source}, whose log it has begun to copy. {CHANGE_SOURCE_HINT}"));
+                    return self
+                        .wait(None, &format!("broker {source}, whose log it has begun to copy. {CHANGE_SOURCE_HINT}"));
                 }
                 _ => {}
             }

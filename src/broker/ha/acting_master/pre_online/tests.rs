@@ -20,7 +20,7 @@ enum Event {
     Failure,
 }
 
-use Event::{Response, At, LogEnd, Failure, Leads, Linked, LongerLog, Members as Known};
+use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Response};
 
 /// After each event the steps until it waits, shown shortly.
 fn check(own: i64, events: &[(Event, &str)]) {
@@ -77,11 +77,14 @@ fn a_master_takes_over_the_state_of_each_slave() {
 
 #[test]
 fn a_failing_master_sends_a_limited_number_of_step_downs() {
-    let (mut pre_online, known, mut step_downs) = (PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default()), members(&[0, 1]), 0);
+    let (mut pre_online, known, mut step_downs) =
+        (PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default()), members(&[0, 1]), 0);
     for now in (0..500).map(|second| Moment(1_000 * second)) {
         match pre_online.step(now, Some(&known), PhysicalOffset(100), |_, _| true) {
             Step::Lead => pre_online.on_started_leading(),
-            Step::Query { query: PreOnlineQuery::ConsumerOffsets, .. } => pre_online.on_response(now, Err("late".to_owned())),
+            Step::Query { query: PreOnlineQuery::ConsumerOffsets, .. } => {
+                pre_online.on_response(now, Err("late".to_owned()))
+            }
             Step::Query { query: question, .. } => {
                 step_downs += u32::from(question == PreOnlineQuery::StepBack);
                 pre_online.on_response(now, Ok(None));
@@ -101,7 +104,10 @@ fn a_slave_waits_only_for_its_master() {
             (Response, "10000 the log to flow between this broker and broker 0 at h0"),
             (At(10_000), "11000 broker 0 at h0 (the log does not flow after 10 s)"),
             (At(11_000), "Exchange 0 h0"),
-            (Response, "21000 the log to flow between this broker and broker 0 at h0 (the log does not flow after 10 s)"),
+            (
+                Response,
+                "21000 the log to flow between this broker and broker 0 at h0 (the log does not flow after 10 s)",
+            ),
             (Linked(&[0]), "online"),
         ],
     );

@@ -5,7 +5,7 @@ mod queries;
 use super::identity_files::{Identity, ReplicaFile};
 use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
-use super::session::{Assignment, Heartbeat, SessionUpdate, ControllerSession};
+use super::session::{Assignment, ControllerSession, Heartbeat, SessionUpdate};
 use super::sync_state_set::{LogEnds, SlaveLink, SyncStateTracker};
 use super::{Effect, ReplicaCall, request};
 use crate::config::{Broker, ControllerMode};
@@ -140,8 +140,7 @@ impl Replica {
             }
         }
         self.find_master(broker_state.is_linked, effects);
-        let has_caught_up =
-            matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable >= end);
+        let has_caught_up = matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable >= end);
         if self.suspects_log_loss && (has_caught_up || self.is_leading()) {
             self.suspects_log_loss = false;
             effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
@@ -152,7 +151,8 @@ impl Replica {
 
     fn heartbeat(&mut self, broker_state: &BrokerState<'_>, unfit: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
-        self.spent_epoch = self.spent_epoch.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(broker_state.newest_epoch) });
+        self.spent_epoch =
+            self.spent_epoch.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(broker_state.newest_epoch) });
         let report = ReplicaReport {
             life: self.incarnation,
             known_epoch: epoch,
@@ -180,7 +180,8 @@ impl Replica {
         if waited > timeout {
             effects.push(Effect::FlushLog);
         }
-        waited > 2 * timeout || matches!(self.phase(), Some(Phase::SavingEpoch(since)) if self.now.since(since) > timeout)
+        waited > 2 * timeout
+            || matches!(self.phase(), Some(Phase::SavingEpoch(since)) if self.now.since(since) > timeout)
     }
 
     fn find_master(&mut self, is_linked: bool, effects: &mut Vec<Effect>) {
@@ -235,15 +236,25 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         let update = match call {
-            ReplicaCall::Heartbeat(from, sent_at, _) => self.session.on_heartbeat_response(now, (from, sent_at), response.ok()),
+            ReplicaCall::Heartbeat(from, sent_at, _) => {
+                self.session.on_heartbeat_response(now, (from, sent_at), response.ok())
+            }
             ReplicaCall::ControllerRequest(code, from, sent_at) => {
                 self.session.on_request_response(now, (code, from, sent_at), response, effects)
             }
-            ReplicaCall::AlterSyncStateSet(term) | ReplicaCall::MasterHaAddress(term) | ReplicaCall::Promise(term, ..) if term != self.term() => None,
+            ReplicaCall::AlterSyncStateSet(term)
+            | ReplicaCall::MasterHaAddress(term)
+            | ReplicaCall::Promise(term, ..)
+                if term != self.term() =>
+            {
+                None
+            }
             _ => return self.on_role_response(call, response.ok(), effects),
         };
         match update {
-            Some(SessionUpdate::Assigned(assignment)) if assignment.epoch >= self.term() => self.apply_assignment(assignment, effects),
+            Some(SessionUpdate::Assigned(assignment)) if assignment.epoch >= self.term() => {
+                self.apply_assignment(assignment, effects)
+            }
             Some(SessionUpdate::UnknownReplica) => {
                 self.enter_role(RoleState::Waiting, effects);
                 self.assignment = None;
@@ -264,7 +275,8 @@ impl Replica {
             (ReplicaCall::MasterHaAddress(_), RoleState::Slave(slave), response) => {
                 let source = response.as_ref().and_then(|response| parse_ha_source(response, term));
                 let is_promoting = response.is_some() && source.is_none();
-                slave.next_query_at = Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
+                slave.next_query_at =
+                    Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
                 // In a rolling restart it may be the next master within its first second.
                 let releases =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
@@ -375,14 +387,16 @@ impl Replica {
             RoleState::Slave(slave) => slave.next_query_at.filter(|_| !slave.is_linked),
             RoleState::Master(master) => master.next_deadline(written),
         };
-        let future_deadlines = [Some(self.promised_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
+        let future_deadlines =
+            [Some(self.promised_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
         future_deadlines.chain(role).chain(self.session.next_deadline()).min()
     }
 }
 
 /// Where the master of this epoch has its log, and whether it is Java's; none while whoever answers is not that master.
 fn parse_ha_source(response: &Command, term: Term) -> Option<(String, bool)> {
-    let address = ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
+    let address =
+        ExchangeHaInfo::decode(&response.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
     let epoch = ReplicaGreeting::decode(&response.ext).ok().map(|greeting| Term(greeting.master_epoch));
     epoch.is_none_or(|epoch| epoch == term).then(|| (address.to_owned(), epoch.is_none()))
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Replica, Slave, RoleState};
+use super::{Replica, RoleState, Slave};
 use crate::broker::ha::controller_mode::master::{Master, Phase};
-use crate::broker::ha::controller_mode::{ReplicaIds, ReplicaRole, ReplicaStatus, ALL_IN_SYNC_STATE_SET};
+use crate::broker::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, ReplicaIds, ReplicaRole, ReplicaStatus};
 use crate::broker::ha::upstream::Upstream;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
@@ -68,7 +68,9 @@ impl Replica {
 
     /// Where the master is that it follows, once that has answered.
     pub(crate) fn master(&self) -> Upstream {
-        let RoleState::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.role_state else { return Upstream::default() };
+        let RoleState::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.role_state else {
+            return Upstream::default();
+        };
         let address = self.assigned_master().map(|(_, address)| address.to_string());
         Upstream { address, ha_address: Some(ha_address.clone()), local_link: None }
     }
@@ -85,7 +87,11 @@ impl Replica {
     }
 
     /// The slaves that a message waits for, when the configuration wants so many copies (Java: `CommitLog.asyncPutMessage`).
-    pub(in crate::broker) fn required_slave_acks(&self, replicas: usize, waits_for_store: bool) -> Result<usize, NotEnoughReplicas> {
+    pub(in crate::broker) fn required_slave_acks(
+        &self,
+        replicas: usize,
+        waits_for_store: bool,
+    ) -> Result<usize, NotEnoughReplicas> {
         let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
         let in_sync = master.set.agreed().len() + 1;
         if in_sync < self.min_in_sync {
@@ -119,7 +125,13 @@ impl Replica {
     pub fn status(&self) -> ReplicaStatus {
         let mut sync_state_set: ReplicaIds = match self.as_master() {
             Some(master) => master.set.agreed().iter().copied().chain(self.id()).collect(),
-            None => self.assignment.iter().flat_map(|assignment| &assignment.set.sync_state_set).copied().map(BrokerId).collect(),
+            None => self
+                .assignment
+                .iter()
+                .flat_map(|assignment| &assignment.set.sync_state_set)
+                .copied()
+                .map(BrokerId)
+                .collect(),
         };
         sync_state_set.sort();
         let role = match self.role_state {

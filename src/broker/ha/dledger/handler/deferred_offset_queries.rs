@@ -67,7 +67,11 @@ pub(crate) fn must_defer_query(
 }
 
 /// When [`Core::process_deferred_queries`] has something to do.
-pub(in crate::broker) fn deferred_queries_deadline(leadership: &Leadership, deferred_queries: &DeferredQueries, turn: &Turn) -> Option<Moment> {
+pub(in crate::broker) fn deferred_queries_deadline(
+    leadership: &Leadership,
+    deferred_queries: &DeferredQueries,
+    turn: &Turn,
+) -> Option<Moment> {
     let deadline = deferred_queries.next_deadline()?;
     Some(if leadership.knows_max_offsets(turn) { Moment(0) } else { deadline })
 }

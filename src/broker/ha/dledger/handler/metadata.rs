@@ -36,7 +36,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::dledger::handler::offsets::{apply_offsets, advance_offsets_position, init_offsets_position};
+use crate::broker::ha::dledger::handler::offsets::{advance_offsets_position, apply_offsets, init_offsets_position};
 use crate::broker::ha::dledger::metadata_record::{MetadataChange, RECORD_BYTES_MAX};
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::handler::tombstone;
@@ -44,18 +44,24 @@ use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::metadata::uncommitted::PendingChange;
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, ReadMode, ReadError};
+use crate::store::{Append, Appended, ReadError, ReadMode};
 
 impl Core {
     /// The oldest change that is in no file but the log: the log must keep it.
     #[must_use]
     pub fn oldest_unsaved_metadata_change(&self) -> Option<PhysicalOffset> {
-        self.metadata.uncommitted.unsaved_topics.oldest().into_iter().chain(self.metadata.uncommitted.unsaved_groups.oldest()).min()
+        self.metadata
+            .uncommitted
+            .unsaved_topics
+            .oldest()
+            .into_iter()
+            .chain(self.metadata.uncommitted.unsaved_groups.oldest())
+            .min()
     }
 
     /// The record of a change is in the log, or not: then neither is any behind it, and none of them has ever been.
@@ -84,7 +90,8 @@ impl Core {
             }
             Err(error) => {
                 undo_changes(&mut self.metadata, now, index);
-                actions.extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: error.to_response() }));
+                actions
+                    .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: error.to_response() }));
             }
         }
     }
@@ -100,7 +107,8 @@ impl Core {
             if apply_offsets(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
                 continue;
             }
-            let is_pending = self.metadata.uncommitted.pending.front().is_some_and(|oldest| oldest.record_offset == Some(*start));
+            let is_pending =
+                self.metadata.uncommitted.pending.front().is_some_and(|oldest| oldest.record_offset == Some(*start));
             if is_pending {
                 self.metadata.uncommitted.pending.pop_front();
             }
@@ -119,7 +127,12 @@ impl Core {
 
     /// The log becomes this member's own, from `end` on: what it has of changes that are not dispatched are steps from now on, as if it had written
     /// them itself.
-    pub fn adopt_undispatched_changes(&mut self, now: Millis, records: &[(PhysicalOffset, Bytes)], end: PhysicalOffset) {
+    pub fn adopt_undispatched_changes(
+        &mut self,
+        now: Millis,
+        records: &[(PhysicalOffset, Bytes)],
+        end: PhysicalOffset,
+    ) {
         let dispatched = self.turn.view.dispatched();
         for (start, bytes) in records {
             if apply_offsets(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
@@ -147,7 +160,12 @@ impl Core {
             };
             let sequence = self.metadata.uncommitted.next_sequence;
             self.metadata.uncommitted.next_sequence += 1;
-            self.metadata.uncommitted.pending.push_back(PendingChange { sequence, is_topic, deleted_topic: None, record_offset: Some(*start) });
+            self.metadata.uncommitted.pending.push_back(PendingChange {
+                sequence,
+                is_topic,
+                deleted_topic: None,
+                record_offset: Some(*start),
+            });
         }
     }
 
@@ -227,7 +245,12 @@ pub(in crate::broker) fn append_metadata_changes(
         }
         let mut messages = Append { messages: smallvec![change.to_message(now, host, body)] };
         messages.messages.extend(deleted_topic.as_ref().and_then(|topic| tombstone::message(turn, topic)));
-        catalogue.uncommitted.pending.push_back(PendingChange { sequence, is_topic: index < topic_count, deleted_topic, record_offset: None });
+        catalogue.uncommitted.pending.push_back(PendingChange {
+            sequence,
+            is_topic: index < topic_count,
+            deleted_topic,
+            record_offset: None,
+        });
         let responses = if index == last { responses.take().unwrap_or_default() } else { Vec::new() };
         records.push(Action::Append { messages, then: AfterAppend::MetadataChange { sequence, responses } });
     }
@@ -292,7 +315,8 @@ fn read_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Phy
 pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: &Turn) {
     let dispatched = turn.view.dispatched();
     catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);
-    catalogue.uncommitted.inherited_log_end = catalogue.uncommitted.inherited_log_end.filter(|until| dispatched < *until);
+    catalogue.uncommitted.inherited_log_end =
+        catalogue.uncommitted.inherited_log_end.filter(|until| dispatched < *until);
     if catalogue.uncommitted.inherited_log_end.is_none() {
         catalogue.uncommitted.deleted_inherited_topics.clear();
     }
@@ -319,7 +343,10 @@ pub(in crate::broker) fn recreate_topic(
     highest_queue: QueueId,
 ) {
     let is_known = catalogue.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
-    if catalogue.uncommitted.inherited_log_end.is_none() || is_known || catalogue.uncommitted.deleted_inherited_topics.contains(topic) {
+    if catalogue.uncommitted.inherited_log_end.is_none()
+        || is_known
+        || catalogue.uncommitted.deleted_inherited_topics.contains(topic)
+    {
         return;
     }
     let queues = (highest_queue.0 + 1).max(i32::try_from(turn.config.topics.default_queues).unwrap_or(i32::MAX));

@@ -195,7 +195,12 @@ impl Core {
     }
 
     /// The own log is that of the leader of this term, up to its end.
-    pub(in crate::broker) fn on_log_verified(&mut self, now: Millis, link_term: Option<Term>, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn on_log_verified(
+        &mut self,
+        now: Millis,
+        link_term: Option<Term>,
+        actions: &mut Vec<Action>,
+    ) {
         let end = self.turn.view.log_range().1;
         let (Some(member), Some(term)) = (&self.ha.log.member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };

@@ -51,7 +51,10 @@ pub(super) fn append_changed_offsets(
     advance_offsets_position(consumption, turn);
     let host = turn.store_host();
     let Some(member) = &leadership.log.member else { return };
-    if !member.has_leader_lease() || turn.time.steady < leadership.next_offsets_record_at || !consumption.offsets.has_unlogged() {
+    if !member.has_leader_lease()
+        || turn.time.steady < leadership.next_offsets_record_at
+        || !consumption.offsets.has_unlogged()
+    {
         return;
     }
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
@@ -116,7 +119,8 @@ pub(super) fn apply_offsets(
 /// is older then. Without a file all of it counts.
 pub(super) fn init_offsets_position(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
     let is_empty = consumption.offsets.iter().next().is_none();
-    let position = consumption.offsets.log_position().unwrap_or(if is_empty { PhysicalOffset(0) } else { end }).min(end);
+    let position =
+        consumption.offsets.log_position().unwrap_or(if is_empty { PhysicalOffset(0) } else { end }).min(end);
     consumption.offsets.set_log_position(Some(position));
     position
 }

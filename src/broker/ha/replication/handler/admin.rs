@@ -63,7 +63,8 @@ impl Leadership {
     /// How replication is doing.
     pub(crate) fn ha_status(&mut self, turn: &Turn) -> Command {
         let end = turn.view.log_range().1;
-        let status = if turn.role == Role::Slave { self.slave_status(turn, end) } else { self.master_status(turn, end) };
+        let status =
+            if turn.role == Role::Slave { self.slave_status(turn, end) } else { self.master_status(turn, end) };
         ok_json(&status)
     }
 

@@ -56,7 +56,8 @@ impl Core {
             }
             LinkEvent::Closed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
             // A link of a term that is over; it has been told to end.
-            LinkEvent::Following { leader_info: reign, .. } if !self.ha.is_following_in(reign.map(|reign| reign.term)) => {}
+            LinkEvent::Following { leader_info: reign, .. }
+                if !self.ha.is_following_in(reign.map(|reign| reign.term)) => {}
             LinkEvent::Following { leader, dialect, leader_info: reign } => {
                 self.ha.on_following(&self.turn, now, leader, dialect);
                 if let (Some(reign), Some(member)) = (reign, &self.ha.log.member) {
@@ -69,13 +70,15 @@ impl Core {
                 }
             }
             // Tried again many times; said once for each time it followed.
-            LinkEvent::Disconnected { leader, reason, leader_changed: has_moved } => match self.ha.links.following.take() {
-                Some(_) if has_moved || self.ha.links.shutdown_deadline.is_some() => {
-                    tracing::info!(broker = %self.turn.identity, leader, reason, "no longer follows");
+            LinkEvent::Disconnected { leader, reason, leader_changed: has_moved } => {
+                match self.ha.links.following.take() {
+                    Some(_) if has_moved || self.ha.links.shutdown_deadline.is_some() => {
+                        tracing::info!(broker = %self.turn.identity, leader, reason, "no longer follows");
+                    }
+                    Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
+                    None => tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot follow yet"),
                 }
-                Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
-                None => tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot follow yet"),
-            },
+            }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
@@ -123,9 +126,7 @@ impl Core {
     pub(crate) fn is_up(&self) -> bool {
         let follows = match &self.ha.log.member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
-            None => {
-                self.ha.replica().map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term()))
-            }
+            None => self.ha.replica().map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term())),
         };
         follows && self.store_failure.is_none() || self.accepts_messages()
     }
@@ -197,7 +198,9 @@ impl Leadership {
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
         };
-        let lag = |(replica, acknowledged): (_, Option<PhysicalOffset>)| (name(replica), (end - acknowledged.unwrap_or(first)).max(0));
+        let lag = |(replica, acknowledged): (_, Option<PhysicalOffset>)| {
+            (name(replica), (end - acknowledged.unwrap_or(first)).max(0))
+        };
         self.followers(turn).into_iter().map(lag).collect()
     }
 

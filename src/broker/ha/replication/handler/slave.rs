@@ -96,7 +96,9 @@ impl Core {
             ReplicationRequest::Append { epoch, .. } if !self.ha.knows_epoch(epoch) => {
                 ReplicationDecision::Refuse("the leader sends bytes of an epoch it has not named")
             }
-            ReplicationRequest::Append { at, .. } if at.0 > 0 && local.end.0 == 0 && !self.may_start_log_at_later_offset() => {
+            ReplicationRequest::Append { at, .. }
+                if at.0 > 0 && local.end.0 == 0 && !self.may_start_log_at_later_offset() =>
+            {
                 ReplicationDecision::Refuse("the log begins when the leader's topics and groups are here")
             }
             ReplicationRequest::Append { at, .. }
@@ -107,16 +109,16 @@ impl Core {
                 ReplicationDecision::Refuse("the log begins when it is known where the leader's queues end")
             }
             ReplicationRequest::Append { .. } => ReplicationDecision::Append,
-            ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => ReplicationDecision::Refuse("a master does not give up what it has"),
+            ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => {
+                ReplicationDecision::Refuse("a master does not give up what it has")
+            }
             ReplicationRequest::Truncate { .. } if self.ha.log.member.is_some() => ReplicationDecision::Truncate,
             // The Controller has not chosen between the master and a log with later epochs than its own.
             ReplicationRequest::Truncate { to }
-                if self
-                    .ha
-                    .replica()
-                    .is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
+                if self.ha.replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
-                let master_is_java = self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
+                let master_is_java =
+                    self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_times {
                     // An empty replica was elected before this one came with the group's whole past.
                     Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
@@ -226,7 +228,9 @@ pub fn apply_replication(
                 let in_dledger = core.ha.log.member.is_some();
                 core.ha.queue_ends.require_ends(&core.turn, now.steady, at, local.queue_ends_position, in_dledger);
             }
-            if let ReplicationDecision::Refuse(reason) = core.decide_replication(ReplicationRequest::Append { epoch, at }, &local) {
+            if let ReplicationDecision::Refuse(reason) =
+                core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
+            {
                 tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "the leader's bytes were not taken");
                 return Err(ReplicationError::Retryable);
             }
@@ -269,7 +273,8 @@ fn truncate(
     (to, term): (PhysicalOffset, Option<Term>),
 ) -> Result<(), ReplicationError> {
     let (first, end) = store.view().log_range();
-    let truncated_times = if term.is_none() || core.ha.replica().is_some() { store.store_time_range_from(to) } else { None };
+    let truncated_times =
+        if term.is_none() || core.ha.replica().is_some() { store.store_time_range_from(to) } else { None };
     let local = LocalLog { first, end, confirmed: store.confirmed(), truncated_times, queue_ends_position: None };
     let result = match core.decide_replication(ReplicationRequest::Truncate { to }, &local) {
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
@@ -306,29 +311,48 @@ mod tests {
 
     fn local(first: i64, truncated_times: Option<(i64, i64)>) -> LocalLog {
         let truncated_times = truncated_times.map(|(oldest, newest)| (Millis(oldest), Millis(newest)));
-        LocalLog { first: PhysicalOffset(first), end: PhysicalOffset(900), confirmed: PhysicalOffset(900), truncated_times, queue_ends_position: None }
+        LocalLog {
+            first: PhysicalOffset(first),
+            end: PhysicalOffset(900),
+            confirmed: PhysicalOffset(900),
+            truncated_times,
+            queue_ends_position: None,
+        }
     }
 
     #[test]
     fn a_slave_truncates_no_more_than_a_power_failure_explains() {
         let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
-        let check =
-            |request, local, expected| assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}");
+        let check = |request, local, expected| {
+            assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}")
+        };
         check(TRUNCATE, local(0, None), ReplicationDecision::Truncate);
         check(TRUNCATE, local(0, Some((1_000, 61_000))), ReplicationDecision::Quarantine);
         check(TRUNCATE, local(0, Some((1_000, 61_001))), ReplicationDecision::Diverge);
         check(TRUNCATE, local(500, Some((1_000, 1_000))), ReplicationDecision::Diverge);
-        check(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(900) }, local(0, None), ReplicationDecision::Append);
+        check(
+            ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(900) },
+            local(0, None),
+            ReplicationDecision::Append,
+        );
         let unknown = ReplicationRequest::Append { epoch: 7, at: PhysicalOffset(900) };
-        assert!(matches!(slave.machine.core.decide_replication(unknown, &local(0, None)), ReplicationDecision::Refuse(_)));
+        assert!(matches!(
+            slave.machine.core.decide_replication(unknown, &local(0, None)),
+            ReplicationDecision::Refuse(_)
+        ));
     }
 
     #[test]
     fn a_log_starts_at_a_nonzero_offset_only_when_queue_ends_are_known() {
         let slave = Bench::with("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let may_start_at = |at: i64, ends: Option<i64>| {
-            let empty = LocalLog { end: PhysicalOffset(0), queue_ends_position: ends.map(PhysicalOffset), ..local(0, None) };
-            slave.machine.core.decide_replication(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(at) }, &empty) == ReplicationDecision::Append
+            let empty =
+                LocalLog { end: PhysicalOffset(0), queue_ends_position: ends.map(PhysicalOffset), ..local(0, None) };
+            slave
+                .machine
+                .core
+                .decide_replication(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(at) }, &empty)
+                == ReplicationDecision::Append
         };
         assert_eq!([may_start_at(0, None), may_start_at(500, None)], [true, false]);
         assert_eq!([may_start_at(500, Some(499)), may_start_at(500, Some(500))], [false, true]);
@@ -337,6 +361,9 @@ mod tests {
     #[test]
     fn a_master_never_truncates() {
         let master = Bench::new();
-        assert!(matches!(master.machine.core.decide_replication(TRUNCATE, &local(0, None)), ReplicationDecision::Refuse(_)));
+        assert!(matches!(
+            master.machine.core.decide_replication(TRUNCATE, &local(0, None)),
+            ReplicationDecision::Refuse(_)
+        ));
     }
 }

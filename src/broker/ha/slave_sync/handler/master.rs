@@ -22,7 +22,8 @@ impl Core {
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
         // Numbers of another life of this broker mean nothing now.
-        let slave_revisions = if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
+        let slave_revisions =
+            if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
         if !self.responses.slave_sync.watch(self.turn.time.steady, to, header.broker_id, slave_revisions, until) {
             actions.push(Action::Reply { to, response: self.revisions_response() });

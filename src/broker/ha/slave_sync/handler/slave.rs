@@ -18,9 +18,13 @@ impl Core {
         }
         match fetched {
             Fetched::Topics(table)
-                if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.topics.committed_position()) => {}
+                if !self
+                    .ha
+                    .may_adopt_table(table.data_version.state_version, self.metadata.topics.committed_position()) => {}
             Fetched::Groups(table)
-                if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) => {}
+                if !self
+                    .ha
+                    .may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) => {}
             // Its queues go where the log says so.
             Fetched::Topics(table) if self.ha.log.member.is_some() => {
                 self.metadata.topics.adopt_from_master(table);

@@ -35,18 +35,22 @@ impl Core {
             if due.has_lost_timers {
                 member.mark_message_missing();
             }
-            if member.peers_may_have_missing_messages() && self.schedule.timers.waits_for_successor(self.turn.time.steady) {
+            if member.peers_may_have_missing_messages()
+                && self.schedule.timers.waits_for_successor(self.turn.time.steady)
+            {
                 return;
             }
         }
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
         // The space is checked here for the whole batch, since its progress must not be stored without its messages.
-        let frees_file = self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+        let frees_file =
+            self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
         let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending();
         let has_space = due.delivery == Delivery::Escape || fits || frees_file;
-        if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending))) {
+        if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending)))
+        {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
         let messages: Vec<_> = messages.into_iter().flatten().collect();
@@ -63,7 +67,8 @@ impl Core {
                 progress.encode().into(),
             )
         };
-        let opening = (!messages.is_empty()).then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..record(&due.progress_before) });
+        let opening = (!messages.is_empty())
+            .then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..record(&due.progress_before) });
         actions.extend(opening.into_iter().chain(messages).chain([record(&due.progress)]).map(|message| {
             let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
             Action::Append { messages: Append { messages: smallvec![message] }, then }
@@ -73,7 +78,8 @@ impl Core {
 
 /// How this broker would deliver timers now.
 pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
-    let mode = leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+    let mode =
+        leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
     schedule.timers.ready_mode(turn, mode)
 }
 
@@ -86,8 +92,9 @@ pub(crate) fn maintain_timers(
     actions: &mut Vec<Action>,
 ) {
     // Who may be elected goes by the log where it can: the master may be further than what survives it.
-    let needs_checkpoint =
-        leadership.replica().map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
+    let needs_checkpoint = leadership
+        .replica()
+        .map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
     let is_following = turn.is_slave() && needs_checkpoint && leadership.links.following.is_some();
     if schedule.timers.poll_master_query(turn, is_following) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
@@ -137,7 +144,9 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
     let mut message = match due_message(catalogue, turn, &timer.record) {
         Ok(message) if is_allowed(&message.topic) => message,
         // A recall stays in force until its slot is over, whatever happens to its topic.
-        Err(UndeliveredReason::Cancelled) if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
+        Err(UndeliveredReason::Cancelled)
+            if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() =>
+        {
             NewMessage::from_record(&record, &timer.record)
         }
         Err(reason @ (UndeliveredReason::TopicDeletionPending | UndeliveredReason::Cancelled)) => return Err(reason),

@@ -20,7 +20,10 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 pub(crate) fn checkpoint(turn: &Turn) -> Command {
     let without_wheel =
         || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
-    Command { body: turn.view.timer_metrics().map_or_else(without_wheel, |wheel| wheel.checkpoint.clone()).into(), ..ok() }
+    Command {
+        body: turn.view.timer_metrics().map_or_else(without_wheel, |wheel| wheel.checkpoint.clone()).into(),
+        ..ok()
+    }
 }
 
 /// GET_TIMER_METRICS: what a Java slave copies.

@@ -24,7 +24,7 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::requests::check_requirements;
 use crate::broker::responses::handler::respond_to_duplicate;
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{ResponseGate, GatedResponse};
+use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::timer::recent_recalls::RecallState;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -36,7 +36,7 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::requests::Requirement;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, KeyQuery, NewMessage, ReadMode, ReadError, View};
+use crate::store::{Append, Appended, KeyQuery, NewMessage, ReadError, ReadMode, View};
 
 const TAG: &str = "_RECALL_TAG_";
 
@@ -83,7 +83,12 @@ pub(crate) fn recall(
 }
 
 /// The index was asked: the recall is appended, unless that has happened before.
-pub(in crate::broker) fn on_lookup_done(core: &mut Core, recall: Box<Recall>, status: TimerStatus, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn on_lookup_done(
+    core: &mut Core,
+    recall: Box<Recall>,
+    status: TimerStatus,
+    actions: &mut Vec<Action>,
+) {
     let Core { metadata: catalogue, ha: leadership, responses: answers, schedule, turn, .. } = core;
     let (to, key, recent) = (recall.to, recall.key(), &mut schedule.timers.recalls);
     let goal = check_requirements(catalogue, leadership, answers, turn, request::RECALL_MESSAGE, Requirement::Write)
@@ -94,7 +99,9 @@ pub(in crate::broker) fn on_lookup_done(core: &mut Core, recall: Box<Recall>, st
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
         (Ok(_), Some(RecallState::Written)) => return respond_to_duplicate(core, &recall, actions),
         (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_duplicate(core, &recall, actions),
-        (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => already_due_error(),
+        (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => {
+            already_due_error()
+        }
         (Ok(goal), None) => {
             recent.begin(&key);
             let messages = Append { messages: smallvec![recall.message(turn)] };
@@ -119,9 +126,10 @@ pub(in crate::broker) fn on_appended(
 ) {
     core.schedule.timers.recalls.finish(&recall.key(), result.is_ok());
     let answer = match result {
-        Ok(Appended { end, .. }) => {
-            GatedResponse { response: recall.response(&core.turn), gate: ResponseGate::Stored { durability: goal, end } }
-        }
+        Ok(Appended { end, .. }) => GatedResponse {
+            response: recall.response(&core.turn),
+            gate: ResponseGate::Stored { durability: goal, end },
+        },
         Err(error) => error.to_response().into(),
     };
     core.respond(recall.to, answer, actions);

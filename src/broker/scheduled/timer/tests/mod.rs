@@ -91,7 +91,10 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
         at = slave.machine.store.append_raw(at, record, START).unwrap();
     }
     assert_eq!(act_as_master(&mut slave), 1);
-    assert_eq!([0, 2 * DAY, 4 * DAY].map(|delivered| java_accepts_checkpoint(&mut slave, delivered)), [false, false, true]);
+    assert_eq!(
+        [0, 2 * DAY, 4 * DAY].map(|delivered| java_accepts_checkpoint(&mut slave, delivered)),
+        [false, false, true]
+    );
 }
 
 #[test]

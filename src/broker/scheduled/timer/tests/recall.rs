@@ -34,7 +34,10 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
         }
         assert_eq!(response_codes(&mut bench, &[&recall]), [0]);
         wait(&mut bench, 3);
-        assert_eq!((bench.machine.store.view().timer_metrics().unwrap().all.waiting, bench.machine.store.written()), (2, end));
+        assert_eq!(
+            (bench.machine.store.view().timer_metrics().unwrap().all.waiting, bench.machine.store.written()),
+            (2, end)
+        );
     }
     wait(&mut bench, 15);
     assert_eq!(bodies(&bench, "t"), "bc");
@@ -57,5 +60,8 @@ fn delivered_timer_cannot_be_recalled_after_the_clock_steps_back() {
     let recall = send_timer(&mut bench, "a", "3000");
     wait(&mut bench, 4);
     bench.now.wall = bench.now.wall.plus(-4_000);
-    assert_eq!((response_codes(&mut bench, &[&recall]), &*bodies(&bench, "t")), (vec![response::ILLEGAL_OPERATION], "a"));
+    assert_eq!(
+        (response_codes(&mut bench, &[&recall]), &*bodies(&bench, "t")),
+        (vec![response::ILLEGAL_OPERATION], "a")
+    );
 }

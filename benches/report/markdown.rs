@@ -1,0 +1,332 @@
+//! docs/benchmarks/performance.md and its pictures, from the figures.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use crate::goals::{self, Bound, Goal};
+use crate::harness::chart::{BarPanel, Chart, LESS_IS_BETTER, MORE_IS_BETTER, default_legend};
+use crate::harness::deployment::Kind;
+use crate::harness::figures::{format_number, performance_page, publish};
+use crate::results::Results;
+use crate::rows::{self, HeavyLoad, Mode, Scenario};
+
+const SEND_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::JavaContainer, Kind::Floor];
+const READ_KINDS: [Kind; 2] = [Kind::OneContainer, Kind::JavaContainer];
+const MULTI_BROKER_KINDS: [Kind; 3] = [Kind::OneContainer, Kind::Processes, Kind::JavaContainer];
+
+const INTRODUCTION: &str = "\
+# Performance
+
+Written by `cargo bench --bench report`, which measures everything here again; what the figures mean and what was tried stands in
+[performance-notes.md](performance-notes.md). [Raw figures](bench/performance.json): every run of every server, with p50, p99 and p99.9 of each row.
+
+One broker of ours, one in Java 5.5.0's BrokerContainer (jars of Maven Central, default options of the virtual machine and the broker) and
+the floor (`benches/floor`: the same frames in, as many bytes to one file with the same sync, answers out, nothing else) take turns
+under `mqcontainer bench`, on the same machine; whoever is not measured is stopped with SIGSTOP. Figures are medians of the
+rounds. CPU is user and system time of the server's processes from /proc, divided by the messages. At fixed rates the loop is open and a
+latency counts from when the send was due, unless the generator itself was late. \"Generator\" is the load generator's CPU in cores while ours was measured: server
+and generator share the machine, so where both together fill it, messages/s is what the machine does with both, and the
+CPU of a message is the better figure of the server. Java's brokers have load before until the CPU of a message stands still, after a million messages at
+least. Memory is what the processes need together: pages that they share count once (PSS). \"Failed\" is the sum of all rounds.
+";
+
+/// Writes the page and the pictures.
+pub fn write(results: &Results, out: &Path) {
+    let mut document = INTRODUCTION.to_owned();
+    for (index, run) in results.runs.iter().enumerate() {
+        let _ = writeln!(
+            document,
+            "\nRun {}: {}; {} rounds of {} s; load average before {}; `report {}`.",
+            index + 1,
+            run.machine.line(),
+            run.rounds,
+            run.seconds,
+            run.load_average,
+            run.command
+        );
+        for failure in &run.failures {
+            let _ = writeln!(document, "Not measured: {failure}.");
+        }
+    }
+    document += &goal_table(results, out);
+    document += "\n## Pictures\n\n![Server CPU of a message](bench/performance-cpu.svg)\n\n\
+             ![Latency at fixed rates](bench/performance-latency.svg)\n\n![Eight brokers](bench/performance-brokers.svg)\n";
+    document += &send_section(results);
+    document += &read_section(results);
+    document += &multi_broker_section(results);
+    document += &restart_section(results);
+    document += &performance_page(out).1;
+    let write = |name: &str, content: &str| publish(out, name, content);
+    write("performance.md", &document);
+    write("bench/performance-cpu.svg", &cpu_chart(results));
+    write("bench/performance-latency.svg", &latency_chart(results));
+    write("bench/performance-brokers.svg", &multi_broker_chart(results));
+}
+
+/// Markdown; nothing when no row has a figure.
+fn table(title: &str, header: &[&str], rows: Vec<Vec<String>>) -> String {
+    let rows: Vec<Vec<String>> = rows.into_iter().filter(|row| row[1..].iter().any(|cell| cell != "-")).collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("\n### {title}\n\n| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
+    for row in rows {
+        let _ = writeln!(text, "| {} |", row.join(" | "));
+    }
+    text
+}
+
+fn cell(value: Option<f64>) -> String {
+    value.map_or_else(|| "-".to_owned(), format_number)
+}
+
+fn goal_table(results: &Results, out: &Path) -> String {
+    let mut text =
+        "\n## Goals\n\n| goal | bound | measured | measured / bound | reached | the floor |\n|---|---|---|---|---|---|\n".to_owned();
+    for goal in goals::all(results, out) {
+        let Goal { text: name, unit, bound, measured, baseline } = &goal;
+        let bound = match bound {
+            Bound::AtMost(bound) => format!("at most {bound}"),
+            Bound::AtLeast(bound) => format!("at least {bound}"),
+        };
+        let measured =
+            measured.map_or_else(|| "-".to_owned(), |value| format!("{value:.3} {unit}").trim_end().to_owned());
+        let reached = match goal.is_reached() {
+            Some(true) => "yes",
+            Some(false) if goal.is_missed_by_baseline() => "no, nor does the floor",
+            Some(false) => "**no**",
+            None => "not measured",
+        };
+        let (ratio, baseline) = (cell(goal.ratio()), cell(*baseline));
+        let _ = writeln!(text, "| {name} | {bound} {unit} | {measured} | {ratio} | {reached} | {baseline} |");
+    }
+    text
+}
+
+fn send_section(results: &Results) -> String {
+    let mut text = "\n## Sending\n".to_owned();
+    for (sync_flush, flush) in [(false, "ASYNC_FLUSH"), (true, "SYNC_FLUSH")] {
+        for (mode, name) in [
+            (Mode::Sync, "one send in flight per producer"),
+            (Mode::Async, "saturated, 1024 sends in flight"),
+            (Mode::Batch, "batches of 32 messages, one in flight per producer"),
+        ] {
+            let names = names(
+                |work| matches!(work, Scenario::Send { mode: m, sync_flush: f, .. } if m == mode && f == sync_flush),
+            );
+            text += &cost_table(results, &format!("{flush}: {name}"), &names);
+        }
+    }
+    let rates = names(|work| matches!(work, Scenario::Rate { .. }));
+    text += &cost_table(results, "1 KiB at fixed rates, 16 producers", &rates);
+    text
+}
+
+fn read_section(results: &Results) -> String {
+    let mut text = "\n## Reading\n".to_owned();
+    let backlog = names(|work| matches!(work, Scenario::CatchUp { .. } | Scenario::Cold));
+    text += &cost_table(results, "A backlog, 8 queues, 32 messages a pull", &backlog);
+    text += &missing(results, &backlog);
+    let tails = names(|work| matches!(work, Scenario::Tail { .. }));
+    text +=
+        &cost_table(results, "At the tail of a 1 KiB producer at a fixed rate (CPU of sending and reading)", &tails);
+    text
+}
+
+/// Backlogs that were smaller than the row says.
+fn missing(results: &Results, names: &[String]) -> String {
+    let mut text = String::new();
+    for (name, kind) in names.iter().flat_map(|name| READ_KINDS.map(|kind| (name, kind))) {
+        if let Some(missing) = results.median(name, kind, "messages_missing").filter(|missing| *missing > 0.0) {
+            let _ = write!(
+                text,
+                "\n{name}, {}: the backlog had {missing:.0} messages less than for the others.\n",
+                short_name(kind)
+            );
+        }
+    }
+    text
+}
+
+fn names(is_included: impl Fn(Scenario) -> bool) -> Vec<String> {
+    rows::all().into_iter().filter(|work| is_included(*work)).map(Scenario::name).collect()
+}
+
+fn cost_table(results: &Results, title: &str, names: &[String]) -> String {
+    let header = [
+        "row",
+        "CPU us: ours",
+        "Java",
+        "floor",
+        "ours / Java",
+        "ours / floor",
+        "messages/s: ours",
+        "Java",
+        "floor",
+        "ours / Java",
+        "ours / floor",
+        "failed: ours",
+        "Java",
+        "generator",
+    ];
+    let row = |name: &String| {
+        let [native, java, baseline] = SEND_KINDS;
+        let cell_of = |kind, metric| cell(results.median(name, kind, metric));
+        let ratio = |metric, to| cell(results.ratio(name, metric, native, to));
+        let metrics = ["cpu_us", "per_s"].map(|metric| {
+            let values = SEND_KINDS.map(|kind| cell_of(kind, metric));
+            values.into_iter().chain([ratio(metric, java), ratio(metric, baseline)])
+        });
+        let failed = |kind| results.failed(name, kind).unwrap_or_else(|| "-".to_owned());
+        let last = [failed(native), failed(java), cell_of(native, "generator_cores")];
+        [name.clone()].into_iter().chain(metrics.into_iter().flatten()).chain(last).collect()
+    };
+    table(title, &header, names.iter().map(row).collect())
+}
+
+fn short_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::OneContainer => "ours",
+        Kind::Processes => "ours, a process each",
+        Kind::JavaContainer => "Java",
+        Kind::JavaContainers => "Java, a container each",
+        Kind::Floor => "floor",
+    }
+}
+
+const MULTI_BROKER_METRICS: [(&str, &str, &str); 20] = [
+    ("ready", "s", "ready_s"),
+    ("stopped", "s", "stop_s"),
+    ("idle: memory", "MiB", "idle_memory_mib"),
+    ("idle: threads", "", "idle_threads"),
+    ("idle: CPU of a core", "%", "idle_cpu_percent"),
+    ("synchronous: server CPU", "us/message", "sync_cpu_us"),
+    ("synchronous: throughput", "messages/s", "sync_per_s"),
+    ("synchronous: p99", "us", "sync_p99_us"),
+    ("saturated: server CPU", "us/message", "async_cpu_us"),
+    ("saturated: throughput", "messages/s", "async_per_s"),
+    ("saturated: p99", "us", "async_p99_us"),
+    ("500 messages/s for each: server CPU", "us/message", "rated_cpu_us"),
+    ("500 messages/s for each: p50", "us", "rated_p50_us"),
+    ("500 messages/s for each: p99", "us", "rated_p99_us"),
+    ("after load: memory", "MiB", "loaded_memory_mib"),
+    ("SYNC_FLUSH, 8 in flight for each: server CPU", "us/message", "synced_cpu_us"),
+    ("SYNC_FLUSH, 8 in flight for each: throughput", "messages/s", "synced_per_s"),
+    ("SYNC_FLUSH, 8 in flight for each: p99", "us", "synced_p99_us"),
+    ("SYNC_FLUSH, 8 in flight for each: syncs", "of 1000 messages", "syncs_per_1000"),
+    ("saturated: generator", "cores", "async_generator_cores"),
+];
+
+fn multi_broker_section(results: &Results) -> String {
+    let mut text = "\n## Several brokers\n".to_owned();
+    let header = [
+        "1 KiB, 8 connections to each broker",
+        "one container",
+        "a process each",
+        "Java's container",
+        "one / each",
+        "one / Java",
+    ];
+    for name in names(|work| matches!(work, Scenario::Brokers { .. })) {
+        let row = |(title, unit, metric): (&str, &str, &str)| {
+            let values = MULTI_BROKER_KINDS.map(|kind| cell(results.median(&name, kind, metric)));
+            let ratios = [MULTI_BROKER_KINDS[1], MULTI_BROKER_KINDS[2]]
+                .map(|to| cell(results.ratio(&name, metric, MULTI_BROKER_KINDS[0], to)));
+            let title = format!("{title} {unit}").trim_end().to_owned();
+            [title].into_iter().chain(values).chain(ratios).collect()
+        };
+        text += &table(&name, &header, MULTI_BROKER_METRICS.into_iter().map(row).collect());
+    }
+    HeavyLoad::ALL.into_iter().fold(text, |text, heavy_load| text + &neighbour(results, heavy_load))
+}
+
+fn neighbour(results: &Results, heavy_load: HeavyLoad) -> String {
+    let header = [
+        "us",
+        "p99 alone",
+        "p99 beside",
+        "beside / alone",
+        "p99.9 alone",
+        "p99.9 beside",
+        "messages/s of the other",
+        "it worked for s",
+    ];
+    let row = |kind: Kind| {
+        let median_of = |metric| results.median(heavy_load.row(), kind, metric);
+        let metrics = ["alone_p99_us", "beside_p99_us"].map(median_of).into_iter();
+        let metrics = metrics.chain([goals::neighbour_p99_ratio(results, heavy_load, kind)]);
+        let extra_values = ["alone_p99_9_us", "beside_p99_9_us", "hog_per_s", "hog_s"].map(median_of);
+        [short_name(kind).to_owned()].into_iter().chain(metrics.chain(extra_values).map(cell)).collect()
+    };
+    let title = format!("A broker with 500 messages/s beside one saturated by {}", heavy_load.name());
+    table(&title, &header, MULTI_BROKER_KINDS.map(row).into())
+}
+
+fn restart_section(results: &Results) -> String {
+    let header = [
+        "100-byte messages",
+        "start after a stop, s: ours",
+        "Java",
+        "start after kill -9, s: ours",
+        "Java",
+        "stop, s: ours",
+        "Java",
+    ];
+    let row = |name: &String| {
+        let metrics = ["clean_s", "killed_s", "stop_s"].into_iter();
+        let values = metrics.flat_map(|metric| READ_KINDS.map(|kind| cell(results.median(name, kind, metric))));
+        [name.clone()].into_iter().chain(values).collect()
+    };
+    let names = names(|work| matches!(work, Scenario::Start { .. }));
+    "\n## Start and stop\n".to_owned()
+        + &table("Over stored messages", &header, names.iter().map(row).collect())
+        + &missing(results, &names)
+}
+
+fn chart(results: &Results, title: &str, legend: &[Kind], panels: Vec<BarPanel>) -> String {
+    let source = results.runs.last().map(|run| run.machine.line()).unwrap_or_default();
+    let panels = panels.into_iter().filter(|panel| panel.bars.iter().any(Option::is_some)).collect();
+    let legend = default_legend(legend.iter().map(|kind| short_name(*kind)));
+    Chart { title: title.to_owned(), legend, panels, source }.svg()
+}
+
+fn panel(results: &Results, title: &str, row: &str, (unit, metric): (&'static str, &str), kinds: &[Kind]) -> BarPanel {
+    let is_throughput = metric.ends_with("per_s");
+    let better = if is_throughput { MORE_IS_BETTER } else { LESS_IS_BETTER };
+    let bars = kinds.iter().map(|kind| results.median(row, *kind, metric)).collect();
+    BarPanel { title: title.to_owned(), unit, better, bars }
+}
+
+fn cpu_chart(results: &Results) -> String {
+    let mut panels = Vec::new();
+    for (flush, title) in [("async-flush", "ASYNC_FLUSH"), ("sync-flush", "SYNC_FLUSH")] {
+        panels.extend(["sync", "async", "batch"].map(|mode| {
+            let row = format!("send/{flush}/{mode}/1KiB/x16");
+            panel(results, &format!("{mode}, {title}"), &row, ("us/message", "cpu_us"), &SEND_KINDS)
+        }));
+        panels.extend(["sync", "async", "batch"].map(|mode| {
+            let row = format!("send/{flush}/{mode}/1KiB/x16");
+            panel(results, &format!("{mode}, {title}"), &row, ("messages/s", "per_s"), &SEND_KINDS)
+        }));
+    }
+    chart(results, "1 KiB sends, 16 producers: server CPU and throughput", &SEND_KINDS, panels)
+}
+
+fn latency_chart(results: &Results) -> String {
+    let mut panels = Vec::new();
+    for work in rows::all().into_iter().filter(|work| matches!(work, Scenario::Rate { .. } | Scenario::Tail { .. })) {
+        let row = work.name();
+        panels.extend(
+            [("p50_us", "p50"), ("p99_us", "p99"), ("p99_9_us", "p99.9")]
+                .map(|(metric, name)| panel(results, &format!("{row}: {name}"), &row, ("us", metric), &SEND_KINDS)),
+        );
+    }
+    chart(results, "Latency of 1 KiB messages at fixed rates", &SEND_KINDS, panels)
+}
+
+fn multi_broker_chart(results: &Results) -> String {
+    let panels = MULTI_BROKER_METRICS[..MULTI_BROKER_METRICS.len() - 1]
+        .iter()
+        .map(|(title, unit, metric)| panel(results, title, "brokers/8", (unit, metric), &MULTI_BROKER_KINDS));
+    chart(results, "Eight brokers", &MULTI_BROKER_KINDS, panels.collect())
+}

@@ -1,0 +1,240 @@
+//! The one task that decides: every envelope, every roster and every end passes through it, so nothing overtakes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
+use super::stream::{self, PeerConnection};
+use super::{Counters, GroupMember, MemberSink};
+use crate::config::Peer;
+use crate::env::mailbox::{self, Receiver, Sender};
+use crate::env::sleep_or_pending;
+use crate::env::{Env, Stream, TaskKind};
+use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
+
+/// Envelopes that may wait for one stream; those that find no place are dropped.
+const QUEUE_MAX: usize = 1_024;
+
+/// Envelopes of brokers that are taken at a time.
+const BATCH_MAX: usize = 256;
+
+/// What the owner hears.
+pub(super) enum Event {
+    MemberStarted { group_member: GroupMember, peers: Vec<Peer>, member: Arc<dyn MemberSink> },
+    PeersChanged { group_member: GroupMember, peers: Vec<Peer> },
+    MemberStopped { group_member: GroupMember },
+    Accepted { container: ContainerId, stream: Stream },
+    Dialed { address: String, container: ContainerId, stream: Stream },
+    DialFailed { address: String, failure: DialError },
+    Frame { stream: StreamId, frame: Frame },
+    Closed { stream: StreamId },
+}
+
+pub(super) struct TransportActor {
+    container_id: ContainerId,
+    name: Arc<str>,
+    plan: TransportPlan,
+    members: BTreeMap<GroupMember, Arc<dyn MemberSink>>,
+    streams: BTreeMap<StreamId, Sender<Envelope>>,
+    roster: watch::Sender<Arc<Roster>>,
+    envelopes: Receiver<Envelope>,
+    event_receiver: Receiver<Event>,
+    events: Sender<Event>,
+    counters: Arc<Counters>,
+    env: Env,
+}
+
+impl TransportActor {
+    pub(super) fn start(
+        env: &Env,
+        (envelopes, event_receiver): (Receiver<Envelope>, Receiver<Event>),
+        events: Sender<Event>,
+        counters: Arc<Counters>,
+    ) {
+        let container_id = ContainerId(u128::from(env.entropy.next_u64()) << 64 | u128::from(env.entropy.next_u64()));
+        let actor = TransportActor {
+            container_id,
+            name: "members".into(),
+            plan: TransportPlan::new(container_id),
+            members: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            roster: watch::Sender::new(Arc::default()),
+            envelopes,
+            event_receiver,
+            events,
+            counters,
+            env: env.clone(),
+        };
+        let name = Arc::clone(&actor.name);
+        drop(env.tasks.spawn(TaskKind::Members, &name, actor.run()));
+    }
+
+    async fn run(mut self) {
+        let tasks = self.env.tasks.clone();
+        let mut batch = Vec::new();
+        loop {
+            let due = self.plan.next_due().map(|due| due.saturating_sub(self.now()));
+            tokio::select! {
+                () = tasks.cancelled() => return,
+                event = self.event_receiver.recv() => match event {
+                    Some(event) => self.handle(event),
+                    None => return,
+                },
+                taken = self.envelopes.recv_many(&mut batch, BATCH_MAX) => {
+                    if taken == 0 {
+                        return;
+                    }
+                    for envelope in batch.drain(..) {
+                        self.route_outgoing(envelope);
+                    }
+                }
+                () = sleep_or_pending(due) => {}
+            }
+            let due = self.plan.take_due_dials(self.now());
+            self.execute(due);
+            self.counters.streams.store(self.plan.stream_count() as u64, Ordering::Relaxed);
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let now = self.now();
+        let mut actions = Vec::new();
+        match event {
+            Event::MemberStarted { group_member, peers, member } => {
+                self.members.insert(group_member.clone(), member);
+                self.plan.add_member(group_member, peers, now);
+                self.publish_roster();
+            }
+            Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
+            Event::MemberStopped { group_member } => {
+                // What it has said goes before the news of its end.
+                while let Ok(envelope) = self.envelopes.try_recv() {
+                    self.route_outgoing(envelope);
+                }
+                self.members.remove(&group_member);
+                self.plan.remove_member(&group_member, now, &mut actions);
+                self.publish_roster();
+            }
+            Event::Accepted { container, stream } => {
+                let opened = self.plan.opened(container, None, now, &mut actions);
+                self.open(opened, stream, Some(Greeting { container: self.container_id.0 }));
+            }
+            Event::Dialed { address, container, stream } => {
+                let opened = self.plan.opened(container, Some(&address), now, &mut actions);
+                self.open(opened, stream, None);
+            }
+            Event::DialFailed { address, failure } => self.plan.dial_failed(&address, failure, now, &mut actions),
+            Event::Frame { stream, frame: Frame::Roster(roster) } => {
+                self.plan.apply_roster(stream, roster, now, &mut actions)
+            }
+            Event::Frame { stream, frame: Frame::Letters(envelopes) } => {
+                for envelope in envelopes {
+                    self.deliver_incoming(stream, envelope);
+                }
+            }
+            Event::Closed { stream } => {
+                self.streams.remove(&stream);
+                self.plan.closed(stream, now);
+            }
+        }
+        self.execute(actions);
+    }
+
+    /// An envelope of a member of this process.
+    fn route_outgoing(&self, envelope: Envelope) {
+        let Envelope { group, from, to, message } = &envelope;
+        let member_of_group = |member| GroupMember { group: Arc::clone(group), member };
+        let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
+        let next_hop = if self.members.contains_key(&sender) { self.plan.next_hop(&recipient) } else { NextHop::None };
+        let counter = match next_hop {
+            NextHop::Local if self.plan.has_peer(&recipient, *from) => {
+                if let Some(member) = self.members.get(&recipient) {
+                    member.deliver(*from, message.clone());
+                }
+                &self.counters.delivered
+            }
+            NextHop::Stream(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope)) {
+                Some(Ok(())) => &self.counters.sent,
+                _ => &self.counters.dropped,
+            },
+            NextHop::Local | NextHop::None => &self.counters.dropped,
+        };
+        Counters::add(counter, 1);
+    }
+
+    /// An envelope from another container.
+    fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
+        let (sender, recipient) =
+            (GroupMember { group: Arc::clone(&group), member: from }, GroupMember { group, member: to });
+        let is_valid = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
+        match self.members.get(&recipient).filter(|_| is_valid) {
+            Some(member) => {
+                member.deliver(from, message);
+                Counters::add(&self.counters.delivered, 1);
+            }
+            None => Counters::add(&self.counters.dropped, 1),
+        }
+    }
+
+    fn execute(&mut self, actions: Vec<Action>) {
+        for action in actions {
+            match action {
+                Action::Dial { address } => self.dial(address),
+                // Its task ends when its envelopes do.
+                Action::Close { stream } => drop(self.streams.remove(&stream)),
+                Action::NotifyStopped { to, member } => {
+                    if let Some(recipient) = self.members.get(&to) {
+                        tracing::debug!(group = %to.group, member = %to.member, gone = %member, "a member has ended");
+                        recipient.on_peer_stopped(member);
+                    }
+                }
+            }
+        }
+    }
+
+    fn dial(&self, address: String) {
+        let (events, tasks, container_id) = (self.events.clone(), self.env.tasks.clone(), self.container_id);
+        let task = async move {
+            let dialed = tokio::select! {
+                () = tasks.cancelled() => return,
+                dialed = stream::dial(&address, container_id) => dialed,
+            };
+            let event = match dialed {
+                Ok((container, stream)) => Event::Dialed { address, container, stream },
+                Err(failure) => Event::DialFailed { address, failure },
+            };
+            // An error means that the process is ending.
+            let _stopped = events.send(event).await;
+        };
+        drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
+    }
+
+    /// Keeps a connection that is wanted; another one is closed.
+    fn open(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
+        let Some(id) = id else { return };
+        let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);
+        self.streams.insert(id, queue);
+        let roster = self.roster.subscribe();
+        let connection = PeerConnection { id, greeting, envelopes, roster, events: self.events.clone() };
+        let tasks = self.env.tasks.clone();
+        let task = async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = connection.run(stream) => {}
+            }
+        };
+        drop(self.env.tasks.spawn(TaskKind::Members, &self.name, task));
+    }
+
+    fn publish_roster(&self) {
+        self.roster.send_replace(Arc::new(self.plan.roster()));
+    }
+
+    fn now(&self) -> Duration {
+        self.env.clock.monotonic()
+    }
+}

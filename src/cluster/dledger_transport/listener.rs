@@ -1,0 +1,105 @@
+//! The port of a member: tells streams of containers from connections for the log by their first four bytes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
+
+use super::HandoffSender;
+use super::actor::Event;
+use super::plan::ContainerId;
+use crate::env::mailbox::Sender;
+use crate::env::{AcceptedConnection, Acceptor, ConnectionLimit, Stream, TaskKind, Tasks, WhenFull};
+use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
+
+/// How long a connection may take to say what it is. A Java slave speaks after 5 s.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Connections of one port that have not said what they are; more are closed.
+const UNIDENTIFIED_MAX: u64 = 64;
+
+/// Pause when less than four bytes have come.
+const PEEK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The port of one member.
+#[derive(Clone)]
+pub(super) struct MemberListener {
+    pub(super) owner: Arc<str>,
+    pub(super) tasks: Tasks,
+    pub(super) events: Sender<Event>,
+    pub(super) handoff: HandoffSender,
+}
+
+impl MemberListener {
+    /// Accepts until the tasks are told to end.
+    pub(super) async fn run(self, listener: TcpListener) {
+        let limit = ConnectionLimit::new(UNIDENTIFIED_MAX, WhenFull::Close("too many do not say what they are"));
+        let mut acceptor = Acceptor::new(listener, &self.owner, &limit);
+        loop {
+            let result = tokio::select! {
+                () = self.tasks.cancelled() => return,
+                arrived = acceptor.next() => arrived,
+            };
+            if let Ok(accepted) = result {
+                drop(self.tasks.spawn(TaskKind::Members, &self.owner, self.clone().handle_connection(accepted)));
+            }
+        }
+    }
+
+    async fn handle_connection(self, AcceptedConnection { stream, permit }: AcceptedConnection) {
+        let remote = stream.remote();
+        let classified = tokio::select! {
+            () = self.tasks.cancelled() => None,
+            sorted = tokio::time::timeout(IDENTIFY_TIMEOUT, classify(stream)) => sorted.ok().flatten(),
+        };
+        // It is known now, and counted by who gets it.
+        drop(permit);
+        match classified {
+            Some(classified) => self.forward(classified).await,
+            None => tracing::debug!(broker = %self.owner, %remote, "neither a member nor a slave, closed"),
+        }
+    }
+
+    async fn forward(&self, (stream, container): (Stream, Option<ContainerId>)) {
+        match container {
+            Some(container) => {
+                // An error means that the process is ending.
+                let _stopped = self.events.send(Event::Accepted { container, stream }).await;
+            }
+            None => {
+                if let Err(refused) = self.handoff.try_send(stream) {
+                    let remote = refused.into_inner().remote();
+                    tracing::debug!(broker = %self.owner, %remote, "the broker takes no connection for the log now");
+                }
+            }
+        }
+    }
+}
+
+/// The connection with its container when it is a stream of one, whose greeting was read; none when it is nothing at all. Of a connection for the log
+/// nothing was read.
+async fn classify(mut stream: Stream) -> Option<(Stream, Option<ContainerId>)> {
+    let mut first = [0; 4];
+    loop {
+        match stream.peek(&mut first).await {
+            Ok(4) => break,
+            Ok(0) | Err(_) => return None,
+            // A greeting is written at once, so this is rare.
+            Ok(_) => tokio::time::sleep(PEEK_INTERVAL).await,
+        }
+    }
+    if i32::from_be_bytes(first) != GREETING {
+        return Some((stream, None));
+    }
+    let mut greeting = [0; GREETING_BYTES];
+    stream.read_exact(&mut greeting).await.ok()?;
+    let greeting = match Greeting::decode(&greeting) {
+        Ok(greeting) => greeting,
+        Err(error) => {
+            tracing::warn!(%error, "a container cannot be understood");
+            return None;
+        }
+    };
+    Some((stream, Some(ContainerId(greeting.container))))
+}

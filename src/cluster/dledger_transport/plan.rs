@@ -1,0 +1,483 @@
+//! Who is where, who is to be dialed when, which of two streams stays: pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::GroupMember;
+use crate::config::Peer;
+use crate::protocol::raft::{Incarnation, MemberId, Roster};
+
+/// First pause after an attempt that failed; doubles.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// Longest pause.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// Streams of one container; a group has a handful of members, and a container that shares no group with this one is not kept.
+pub(super) const STREAMS_MAX: usize = 256;
+
+/// One stream, in the order they were opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StreamId(pub u64);
+
+/// Which process is at the other end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ContainerId(pub u128);
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// Connect; answered by [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
+    Dial { address: String },
+    /// Close it; [`TransportPlan::closed`] is not needed any more.
+    Close { stream: StreamId },
+    /// Tell a member of this process that another one has ended.
+    NotifyStopped { to: GroupMember, member: MemberId },
+}
+
+/// Where an envelope goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NextHop {
+    /// To a member of this process.
+    Local,
+    /// Over this stream.
+    Stream(StreamId),
+    /// Nowhere.
+    None,
+}
+
+/// How an attempt to connect ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DialError {
+    /// Nobody listens there.
+    Refused,
+    /// Anything else: nothing is known of who is there.
+    Other,
+}
+
+/// A member of this process.
+#[derive(Debug)]
+struct LocalMember {
+    peers: Vec<Peer>,
+    incarnation: Incarnation,
+}
+
+/// Another container that was heard of.
+#[derive(Debug)]
+struct RemoteContainer {
+    /// None when it was closed.
+    stream: Option<StreamId>,
+    is_outbound: bool,
+    /// It has said who is in it.
+    has_roster: bool,
+    /// As it last said; kept when the stream is closed, for it may be the stream that ended and not the container.
+    roster: Roster,
+}
+
+/// Where a member that is not here is looked for.
+#[derive(Debug)]
+struct DialTarget {
+    dialing: bool,
+    failures: u32,
+    due: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct TransportPlan {
+    container_id: ContainerId,
+    local_members: BTreeMap<GroupMember, LocalMember>,
+    containers: BTreeMap<ContainerId, RemoteContainer>,
+    targets: BTreeMap<String, DialTarget>,
+    opened: u64,
+    incarnations: u32,
+}
+
+impl TransportPlan {
+    pub(super) fn new(me: ContainerId) -> TransportPlan {
+        let (own, containers, targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        TransportPlan { container_id: me, local_members: own, containers, targets, opened: 0, incarnations: 0 }
+    }
+
+    /// Who is here, as the other containers are to know it.
+    pub(super) fn roster(&self) -> Roster {
+        let entry = |(group_member, own): (&GroupMember, &LocalMember)| {
+            ((group_member.group.clone(), group_member.member), own.incarnation)
+        };
+        Roster(self.local_members.iter().map(entry).collect())
+    }
+
+    /// A member has started here.
+    pub(super) fn add_member(&mut self, group_member: GroupMember, peers: Vec<Peer>, now: Duration) {
+        self.incarnations += 1;
+        self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.incarnations) });
+        self.update_dial_targets(now);
+    }
+
+    /// The peers of a member have changed.
+    pub(super) fn update_peers(&mut self, group_member: &GroupMember, peers: Vec<Peer>, now: Duration) {
+        if let Some(own) = self.local_members.get_mut(group_member) {
+            own.peers = peers;
+        }
+        self.update_dial_targets(now);
+    }
+
+    /// A member here has ended.
+    pub(super) fn remove_member(&mut self, group_member: &GroupMember, now: Duration, actions: &mut Vec<Action>) {
+        if self.local_members.remove(group_member).is_some() {
+            self.notify_stopped(group_member, actions);
+            self.update_dial_targets(now);
+            self.close_unneeded_streams(actions);
+        }
+    }
+
+    /// A stream to a container stands: its id, or none when it is not wanted.
+    pub(super) fn opened(
+        &mut self,
+        container: ContainerId,
+        dialed: Option<&str>,
+        now: Duration,
+        actions: &mut Vec<Action>,
+    ) -> Option<StreamId> {
+        let is_outbound = dialed.is_some();
+        if let Some(address) = dialed {
+            // It counts as an attempt that failed until the roster has who is wanted there.
+            self.back_off(address, now);
+        }
+        let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
+        let known = self.containers.get(&container);
+        let before = known.and_then(|known| Some((known.stream?, known.is_outbound)));
+        let lower_dials = self.container_id < container;
+        let keep_existing =
+            before.is_some_and(|(_, was_outbound)| was_outbound != is_outbound && was_outbound == lower_dials);
+        if container == self.container_id || keep_existing || (before.is_none() && streams >= STREAMS_MAX) {
+            return None;
+        }
+        if let Some((stream, _)) = before {
+            actions.push(Action::Close { stream });
+        }
+        self.opened += 1;
+        let stream = StreamId(self.opened);
+        let roster = self.containers.remove(&container).map(|known| known.roster).unwrap_or_default();
+        self.containers
+            .insert(container, RemoteContainer { stream: Some(stream), is_outbound, has_roster: false, roster });
+        Some(stream)
+    }
+
+    /// An attempt came to nothing.
+    pub(super) fn dial_failed(&mut self, address: &str, failure: DialError, now: Duration, actions: &mut Vec<Action>) {
+        self.back_off(address, now);
+        if failure != DialError::Refused {
+            return;
+        }
+        let at_address = |(group_member, own): (&GroupMember, &LocalMember)| {
+            let peer = own.peers.iter().find(|peer| peer.address == address)?;
+            Some(GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) })
+        };
+        let missing = |group_member: &GroupMember| self.stream_of(group_member).is_none();
+        let members: Vec<GroupMember> = self.local_members.iter().filter_map(at_address).filter(missing).collect();
+        for group_member in members {
+            self.remove_from_rosters(&group_member, None, actions);
+        }
+    }
+
+    /// Who is in the container behind a stream.
+    pub(super) fn apply_roster(&mut self, stream: StreamId, roster: Roster, now: Duration, actions: &mut Vec<Action>) {
+        let Some(id) = self.container_of(stream) else { return };
+        let Some(container) = self.containers.get_mut(&id) else { return };
+        container.has_roster = true;
+        let before = std::mem::replace(&mut container.roster, roster.clone());
+        for ((group, member), incarnation) in &before.0 {
+            if roster.0.get(&(group.clone(), *member)) != Some(incarnation) {
+                self.notify_stopped(&GroupMember { group: group.clone(), member: *member }, actions);
+            }
+        }
+        // Whoever is in two places has left the one that was heard of before.
+        for (group, member) in roster.0.keys() {
+            self.remove_from_rosters(&GroupMember { group: group.clone(), member: *member }, Some(id), actions);
+        }
+        self.update_dial_targets(now);
+        self.close_unneeded_streams(actions);
+    }
+
+    /// A stream has ended by itself: whoever is missed is looked for at once.
+    pub(super) fn closed(&mut self, stream: StreamId, now: Duration) {
+        let Some(id) = self.container_of(stream) else { return };
+        if let Some(container) = self.containers.get_mut(&id) {
+            container.stream = None;
+        }
+        for target in self.targets.values_mut() {
+            target.due = now;
+        }
+        self.update_dial_targets(now);
+        self.remove_empty_containers();
+    }
+
+    /// The way to a member.
+    pub(super) fn next_hop(&self, group_member: &GroupMember) -> NextHop {
+        match self.local_members.contains_key(group_member) {
+            true => NextHop::Local,
+            false => self.stream_of(group_member).map_or(NextHop::None, NextHop::Stream),
+        }
+    }
+
+    /// Whether a member here has this one among its peers.
+    pub(super) fn has_peer(&self, to: &GroupMember, from: MemberId) -> bool {
+        to.member != from
+            && self.local_members.get(to).is_some_and(|own| own.peers.iter().any(|peer| peer.member == from.0))
+    }
+
+    /// Whether an envelope of this sender may come over this stream.
+    pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMember) -> bool {
+        self.stream_of(from) == Some(stream)
+    }
+
+    /// Whom to dial now.
+    pub(super) fn take_due_dials(&mut self, now: Duration) -> Vec<Action> {
+        let due = self.targets.iter_mut().filter(|(_, target)| !target.dialing && target.due <= now);
+        let dial = |(address, target): (&String, &mut DialTarget)| {
+            target.dialing = true;
+            Action::Dial { address: address.clone() }
+        };
+        due.map(dial).collect()
+    }
+
+    /// When [`TransportPlan::take_due_calls`] has something next.
+    pub(super) fn next_due(&self) -> Option<Duration> {
+        self.targets.values().filter(|target| !target.dialing).map(|target| target.due).min()
+    }
+
+    /// Streams that stand.
+    pub(super) fn stream_count(&self) -> usize {
+        self.containers.values().filter(|container| container.stream.is_some()).count()
+    }
+
+    fn container_of(&self, stream: StreamId) -> Option<ContainerId> {
+        self.containers.iter().find(|(_, container)| container.stream == Some(stream)).map(|(id, _)| *id)
+    }
+
+    /// A member is in the container that said so last.
+    fn stream_of(&self, group_member: &GroupMember) -> Option<StreamId> {
+        let key = (group_member.group.clone(), group_member.member);
+        self.containers.values().filter(|container| container.roster.0.contains_key(&key)).find_map(|one| one.stream)
+    }
+
+    /// Keeps a target for every address of a peer that is neither here nor behind a stream.
+    fn update_dial_targets(&mut self, now: Duration) {
+        let mut wanted = BTreeMap::new();
+        for (group_member, own) in &self.local_members {
+            for peer in &own.peers {
+                let other = GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) };
+                if self.next_hop(&other) == NextHop::None {
+                    wanted.insert(peer.address.clone(), ());
+                }
+            }
+        }
+        self.targets.retain(|address, target| target.dialing || wanted.contains_key(address));
+        for address in wanted.into_keys() {
+            self.targets.entry(address).or_insert(DialTarget { dialing: false, failures: 0, due: now });
+        }
+    }
+
+    fn back_off(&mut self, address: &str, now: Duration) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.dialing = false;
+            target.due = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
+            target.failures = target.failures.saturating_add(1);
+        }
+        // Those that are not wanted any more were kept for this answer only.
+        self.update_dial_targets(now);
+    }
+
+    /// A member is not where it was, in any container but `except`.
+    fn remove_from_rosters(
+        &mut self,
+        group_member: &GroupMember,
+        except: Option<ContainerId>,
+        actions: &mut Vec<Action>,
+    ) {
+        let key = (group_member.group.clone(), group_member.member);
+        let others = self.containers.iter_mut().filter(|(id, _)| Some(**id) != except);
+        let lost = others.filter_map(|(_, container)| container.roster.0.remove(&key)).count();
+        if lost > 0 {
+            self.notify_stopped(group_member, actions);
+        }
+        self.remove_empty_containers();
+    }
+
+    /// Tells the members of its group that are here.
+    fn notify_stopped(&self, gone: &GroupMember, actions: &mut Vec<Action>) {
+        let others = self.local_members.iter().filter(|(group_member, own)| {
+            group_member.group == gone.group
+                && group_member.member != gone.member
+                && own.peers.iter().any(|peer| peer.member == gone.member.0)
+        });
+        actions.extend(others.map(|(to, _)| Action::NotifyStopped { to: to.clone(), member: gone.member }));
+    }
+
+    /// Closes streams to containers that share no group with this one.
+    fn close_unneeded_streams(&mut self, actions: &mut Vec<Action>) {
+        let own = &self.local_members;
+        let shares_group = |container: &RemoteContainer| {
+            container.roster.0.keys().any(|(group, member)| {
+                own.iter().any(|(group_member, own)| {
+                    group_member.group == *group && own.peers.iter().any(|peer| peer.member == member.0)
+                })
+            })
+        };
+        self.containers.retain(|_, container| {
+            let kept = shares_group(container) || (container.stream.is_some() && !container.has_roster);
+            if let Some(stream) = container.stream.filter(|_| !kept) {
+                actions.push(Action::Close { stream });
+            }
+            kept
+        });
+    }
+
+    fn remove_empty_containers(&mut self) {
+        self.containers.retain(|_, container| container.stream.is_some() || !container.roster.0.is_empty());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group_member(group: &str, member: u32) -> GroupMember {
+        GroupMember { group: group.into(), member: MemberId(member) }
+    }
+
+    /// `g` has n0 at `a:1`, n1 at `b:1`, n2 at `c:1`.
+    fn peers() -> Vec<Peer> {
+        let peer = |(member, host): (u32, &str)| Peer { member, address: format!("{host}:1") };
+        [(0, "a"), (1, "b"), (2, "c")].map(peer).to_vec()
+    }
+
+    fn roster(members: &[(u32, u32)]) -> Roster {
+        Roster(
+            members
+                .iter()
+                .map(|(member, incarnation)| (("g".into(), MemberId(*member)), Incarnation(*incarnation)))
+                .collect(),
+        )
+    }
+
+    /// The container with this number, whose member is n0.
+    fn plan(me: u128) -> TransportPlan {
+        let mut plan = TransportPlan::new(ContainerId(me));
+        plan.add_member(group_member("g", 0), peers(), Duration::ZERO);
+        plan
+    }
+
+    fn dials(plan: &mut TransportPlan, millis: u64) -> Vec<String> {
+        let address = |action| match action {
+            Action::Dial { address } => address,
+            other => panic!("{other:?}"),
+        };
+        plan.take_due_dials(Duration::from_millis(millis)).into_iter().map(address).collect()
+    }
+
+    fn gone(member: u32) -> Action {
+        Action::NotifyStopped { to: group_member("g", 0), member: MemberId(member) }
+    }
+
+    #[test]
+    fn missing_peers_are_dialed_immediately_then_with_backoff() {
+        let mut plan = plan(5);
+        assert_eq!(dials(&mut plan, 0), ["b:1", "c:1"]);
+        assert_eq!((dials(&mut plan, 9_000).len(), plan.next_due()), (0, None), "one attempt at a time");
+        let mut delays = Vec::new();
+        let mut now = Duration::ZERO;
+        for _ in 0..7 {
+            plan.dial_failed("b:1", DialError::Other, now, &mut Vec::new());
+            let due = plan.next_due().expect("tried again");
+            delays.push((due - now).as_millis());
+            now = due;
+            assert_eq!(plan.take_due_dials(now).len(), 1);
+        }
+        assert_eq!(delays, [50, 100, 200, 400, 800, 1_000, 1_000]);
+    }
+
+    #[test]
+    fn roster_stops_dialing_of_all_its_members() {
+        let (mut plan, mut actions) = (plan(5), Vec::new());
+        let now = Duration::ZERO;
+        dials(&mut plan, 0);
+        let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("wanted");
+        assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "it has not said who is there");
+        plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
+        assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
+        assert_eq!((dials(&mut plan, 99_000), actions), (vec![], vec![]));
+        // One leaves while its container stays, another begins a new life.
+        let mut actions = Vec::new();
+        plan.apply_roster(stream, roster(&[(2, 2)]), now, &mut actions);
+        assert_eq!(actions, [gone(1), gone(2)]);
+        assert_eq!(dials(&mut plan, 0), ["b:1"]);
+        // The stream ends: they are looked for at once, and gone only when their ports refuse.
+        plan.closed(stream, now);
+        assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));
+        plan.dial_failed("c:1", DialError::Other, now, &mut actions);
+        assert_eq!(actions.len(), 2);
+        for _ in 0..2 {
+            plan.dial_failed("c:1", DialError::Refused, now, &mut actions);
+            assert_eq!(actions[2..], [gone(2)], "told once");
+        }
+    }
+
+    #[test]
+    fn both_sides_keep_the_same_of_two_duplicate_streams() {
+        // Both have dialed; `low` has the lower number. Whichever greeting comes first at either side, the one that `low` dialed stays.
+        let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
+            let (mut plan, mut actions) = (plan(me), Vec::new());
+            let address = |here: bool| here.then_some("b:1");
+            let container = ContainerId(other);
+            let first = plan.opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
+            let second = plan.opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
+            let closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
+            assert_eq!((second.is_none(), closed), (first_stays, !first_stays), "{me} {first_is_outbound}");
+            assert_eq!(plan.stream_count(), 1);
+        };
+        check(1, 2, true, true);
+        check(1, 2, false, false);
+        check(2, 1, true, false);
+        check(2, 1, false, true);
+        // Of two dialed by one side the newer.
+        let (mut plan, mut actions) = (plan(1), Vec::new());
+        let first = plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("wanted");
+        assert!(plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).is_some());
+        assert_eq!(actions, [Action::Close { stream: first }]);
+        assert_eq!(plan.opened(ContainerId(1), None, Duration::ZERO, &mut actions), None, "itself");
+    }
+
+    #[test]
+    fn member_seen_in_a_new_process_is_reported_as_stopped() {
+        let (mut plan, mut actions) = (plan(5), Vec::new());
+        let now = Duration::ZERO;
+        let old = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
+        plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
+        let new = plan.opened(ContainerId(10), None, now, &mut actions).expect("wanted");
+        plan.apply_roster(new, roster(&[(1, 4)]), now, &mut actions);
+        assert_eq!(actions, [gone(1)]);
+        assert_eq!(
+            (plan.next_hop(&group_member("g", 1)), plan.next_hop(&group_member("g", 2))),
+            (NextHop::Stream(new), NextHop::Stream(old))
+        );
+        assert!(plan.is_stream_of(new, &group_member("g", 1)) && !plan.is_stream_of(old, &group_member("g", 1)));
+    }
+
+    #[test]
+    fn streams_without_a_shared_group_are_closed() {
+        let (mut plan, mut actions) = (plan(5), Vec::new());
+        let now = Duration::ZERO;
+        let stream = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
+        plan.apply_roster(stream, roster(&[(7, 1)]), now, &mut actions);
+        assert_eq!((actions, plan.stream_count()), (vec![Action::Close { stream }], 0));
+        let mut actions = Vec::new();
+        for number in 0..STREAMS_MAX {
+            assert!(plan.opened(ContainerId(100 + number as u128), None, now, &mut actions).is_some());
+        }
+        assert_eq!(plan.opened(ContainerId(99), None, now, &mut actions), None);
+        // The last member leaves: nobody is needed any more, and whoever has not said who is there is waited for.
+        plan.remove_member(&group_member("g", 0), now, &mut actions);
+        assert_eq!((plan.stream_count(), plan.next_due()), (STREAMS_MAX, None));
+    }
+}

@@ -1,0 +1,171 @@
+//! One stream between two containers: dialing, and the task that reads and writes it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
+
+use super::actor::Event;
+use super::plan::{ContainerId, DialError, StreamId};
+use crate::env::mailbox::{Receiver, Sender};
+use crate::env::{ReadHalf, Stream, WriteHalf};
+use crate::protocol::raft::{
+    ENVELOPES_MAX, Envelope, EnvelopeError, Frame, GREETING_BYTES, Greeting, Roster, encode_frame, frame_length,
+};
+
+/// How long a container may take to accept a connection, and to greet.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A stream that has nothing to say shows this often that it is there.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A stream that is silent for so long is closed: what is at the other end cannot be reached, or stands still.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What is read at a time at least.
+const READ_BYTES: usize = 16 * 1024;
+
+/// Why a stream ended.
+#[derive(Debug, thiserror::Error)]
+enum CloseCause {
+    #[error("closed by the other side")]
+    Closed,
+    #[error("another stream has taken its place, or nobody needs it")]
+    Unwanted,
+    #[error("silent for {} ms", IDLE_TIMEOUT.as_millis())]
+    IdleTimeout,
+    #[error("its first frame says not who is in the container")]
+    NoRoster,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Frame(#[from] EnvelopeError),
+}
+
+/// Connects to a member's port and greets.
+pub(super) async fn dial(address: &str, container_id: ContainerId) -> Result<(ContainerId, Stream), DialError> {
+    let connected = tokio::time::timeout(HANDSHAKE_TIMEOUT, Stream::connect(address)).await;
+    let failure = |error: io::Error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => DialError::Refused,
+        _ => DialError::Other,
+    };
+    let mut stream = connected.map_err(|_| DialError::Other)?.map_err(failure)?;
+    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(&mut stream, container_id)).await;
+    match greeted {
+        Ok(Ok(container)) => Ok((container, stream)),
+        Ok(Err(error)) => {
+            tracing::debug!(address, %error, "no container greets there");
+            Err(DialError::Other)
+        }
+        Err(_) => Err(DialError::Other),
+    }
+}
+
+async fn greet(stream: &mut Stream, container_id: ContainerId) -> Result<ContainerId, CloseCause> {
+    stream.write_all(&Greeting { container: container_id.0 }.encode()).await?;
+    let mut response = [0; GREETING_BYTES];
+    stream.read_exact(&mut response).await?;
+    Ok(ContainerId(Greeting::decode(&response)?.container))
+}
+
+/// Carries what two containers say to each other.
+pub(super) struct PeerConnection {
+    pub(super) id: StreamId,
+    /// What it says first when the other side has dialed.
+    pub(super) greeting: Option<Greeting>,
+    /// The stream ends when their sender is dropped.
+    pub(super) envelopes: Receiver<Envelope>,
+    pub(super) roster: watch::Receiver<Arc<Roster>>,
+    pub(super) events: Sender<Event>,
+}
+
+impl PeerConnection {
+    /// Reads and writes until either ends.
+    pub(super) async fn run(self, stream: Stream) {
+        let remote = stream.remote();
+        let (reader, writer) = stream.into_split();
+        let PeerConnection { id, greeting, envelopes, roster, events } = self;
+        let ended = tokio::select! {
+            ended = read(reader, id, &events) => ended,
+            ended = write(writer, greeting, envelopes, roster) => ended,
+        };
+        let Err(reason) = ended;
+        match reason {
+            CloseCause::Frame(_) | CloseCause::NoRoster => {
+                tracing::warn!(%remote, %reason, "stream of a container closed")
+            }
+            _ => tracing::debug!(%remote, %reason, "stream of a container closed"),
+        }
+        // An error means that the process is ending.
+        let _stopped = events.send(Event::Closed { stream: id }).await;
+    }
+}
+
+async fn read(
+    mut reader: ReadHalf,
+    stream: StreamId,
+    events: &Sender<Event>,
+) -> Result<std::convert::Infallible, CloseCause> {
+    let mut buffer = BytesMut::new();
+    let mut has_roster = false;
+    loop {
+        while let Some(length) = frame_length(&buffer)?.filter(|length| buffer.len() >= *length) {
+            let frame = Frame::decode(&buffer[..length])?;
+            buffer.advance(length);
+            has_roster |= matches!(frame, Frame::Roster(_));
+            if !has_roster {
+                return Err(CloseCause::NoRoster);
+            }
+            if matches!(&frame, Frame::Letters(envelopes) if envelopes.is_empty()) {
+                continue;
+            }
+            events.send(Event::Frame { stream, frame }).await.map_err(|_| CloseCause::Unwanted)?;
+        }
+        // As much as has come and something more, never what a frame announces.
+        buffer.reserve(READ_BYTES);
+        match tokio::time::timeout(IDLE_TIMEOUT, reader.read_buf(&mut buffer)).await {
+            Ok(Ok(0)) => return Err(CloseCause::Closed),
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => return Err(CloseCause::IdleTimeout),
+        }
+    }
+}
+
+async fn write(
+    mut writer: WriteHalf,
+    greeting: Option<Greeting>,
+    mut envelopes: Receiver<Envelope>,
+    mut roster: watch::Receiver<Arc<Roster>>,
+) -> Result<std::convert::Infallible, CloseCause> {
+    let mut bytes = Vec::new();
+    bytes.extend(greeting.iter().flat_map(|greeting| greeting.encode()));
+    roster.borrow_and_update().encode(&mut bytes);
+    let mut batch = Vec::new();
+    loop {
+        writer.write_all(&bytes).await?;
+        bytes.clear();
+        tokio::select! {
+            biased;
+            // An envelope of somebody new is believed only after that.
+            changed = roster.changed() => {
+                changed.map_err(|_| CloseCause::Unwanted)?;
+                roster.borrow_and_update().encode(&mut bytes);
+            }
+            taken = envelopes.recv_many(&mut batch, ENVELOPES_MAX) => {
+                if taken == 0 {
+                    return Err(CloseCause::Unwanted);
+                }
+                while !batch.is_empty() {
+                    let taken = encode_frame(&batch, &mut bytes);
+                    // One envelope is far shorter than a frame; should one not be, it is left out.
+                    batch.drain(..taken.max(1));
+                }
+            }
+            () = tokio::time::sleep(PING_INTERVAL) => drop(encode_frame(&[], &mut bytes)),
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Containers that speak to each other over real sockets, and strangers that speak to them.
+
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy};
+use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting, Incarnation, Roster, Term, encode_frame};
+
+/// What one member heard, in order.
+#[derive(Default)]
+struct RecordingSink(Mutex<Vec<String>>);
+
+impl MemberSink for RecordingSink {
+    fn deliver(&self, from: MemberId, message: Message) {
+        self.0.lock().unwrap().push(format!("{from} {}", message.term()));
+    }
+
+    fn on_peer_stopped(&self, member: MemberId) {
+        self.0.lock().unwrap().push(format!("{member} gone"));
+    }
+}
+
+/// A container's transport with the member ports it has opened.
+struct Container {
+    members: DledgerTransport,
+    env: Env,
+}
+
+/// A member of one of them.
+struct TestMember {
+    group_member: GroupMember,
+    sink: Arc<RecordingSink>,
+    tasks: Tasks,
+    handoff_receiver: Receiver<Stream>,
+    members: DledgerTransport,
+}
+
+/// A group `g` of these members, whose ports are free ones.
+async fn group(count: u32) -> (Vec<Peer>, Vec<TcpListener>) {
+    let mut listeners = Vec::new();
+    let mut peers = Vec::new();
+    for member in 0..count {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        peers.push(Peer { member, address: listener.local_addr().unwrap().to_string() });
+        listeners.push(listener);
+    }
+    (peers, listeners)
+}
+
+impl Container {
+    fn new() -> Container {
+        let env = Env {
+            clock: Arc::new(SystemClock::new()),
+            disk: Arc::new(SystemDisk),
+            entropy: Arc::new(SystemEntropy),
+            pool: IoPool::start(1, 1).unwrap(),
+            tasks: Tasks::new(),
+        };
+        Container { members: DledgerTransport::start(&env), env }
+    }
+
+    async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {
+        let group_member = GroupMember { group: group.into(), member: MemberId(member) };
+        let (sink, tasks) = (Arc::<RecordingSink>::default(), self.env.tasks.child());
+        let (handoff_sender, handoff_receiver) = handoff();
+        let member_sink: Arc<dyn MemberSink> = Arc::clone(&sink) as Arc<dyn MemberSink>;
+        self.members.register(&group_member, peers.to_vec(), member_sink, &LocalLink::new().0).await;
+        self.members.listen(&"owner".into(), listener, &tasks, handoff_sender);
+        TestMember { group_member, sink, tasks, handoff_receiver, members: self.members.clone() }
+    }
+
+    /// The process ends at once.
+    async fn kill(self) {
+        self.env.tasks.cancel();
+        self.env.tasks.ended().await;
+        self.members.stop().await;
+    }
+}
+
+impl TestMember {
+    fn send(&self, to: u32, term: i32) {
+        let message = Message::TakeOver { term: Term(term) };
+        let envelope = Envelope {
+            group: Arc::clone(&self.group_member.group),
+            from: self.group_member.member,
+            to: MemberId(to),
+            message,
+        };
+        self.members.envelopes().try_send(envelope).expect("a place for an envelope");
+    }
+
+    fn received(&self) -> Vec<String> {
+        self.sink.0.lock().unwrap().clone()
+    }
+
+    /// Says it again and again until the other one has heard it.
+    async fn send_until_received(&self, other: &TestMember, term: i32) {
+        let expected = format!("{} {term}", self.group_member.member);
+        wait_until(|| {
+            self.send(other.group_member.member.0, term);
+            other.received().contains(&expected)
+        })
+        .await;
+    }
+
+    async fn stop(self) {
+        self.tasks.cancel();
+        self.tasks.ended().await;
+        self.members.unregister(&self.group_member).await;
+    }
+}
+
+async fn wait_until(mut condition: impl FnMut() -> bool) {
+    let deadline = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), deadline).await.expect("in time");
+}
+
+fn streams(container: &Container) -> u64 {
+    container.members.counters().streams.load(Ordering::Relaxed)
+}
+
+#[tokio::test]
+async fn members_of_one_process_need_no_stream() {
+    let container = Container::new();
+    let (peers, mut listeners) = group(2).await;
+    let one = container.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    one.send_until_received(&zero, 7).await;
+    zero.send_until_received(&one, 8).await;
+    let local_links = container.members.local_peers(&zero.group_member);
+    assert_eq!(local_links.keys().copied().collect::<Vec<_>>(), [MemberId(1)]);
+    one.send(0, 9);
+    one.stop().await;
+    wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
+    assert!(zero.received().contains(&"n1 9".to_owned()), "what it said before it ended came before");
+    assert_eq!(container.members.local_peers(&zero.group_member).len(), 0);
+}
+
+#[tokio::test]
+async fn one_stream_carries_all_groups_of_two_containers_in_both_directions() {
+    let (left, right) = (Container::new(), Container::new());
+    let mut pairs = Vec::new();
+    for name in ["g", "h", "i"] {
+        let (peers, mut listeners) = group(2).await;
+        let one = right.join(name, 1, &peers, listeners.remove(1)).await;
+        let zero = left.join(name, 0, &peers, listeners.remove(0)).await;
+        pairs.push((zero, one));
+    }
+    for (zero, one) in &pairs {
+        zero.send_until_received(one, 1).await;
+        one.send_until_received(zero, 2).await;
+    }
+    wait_until(|| (streams(&left), streams(&right)) == (1, 1)).await;
+    let received: Vec<String> =
+        pairs.iter().flat_map(|(zero, one)| [zero.received(), one.received()]).flatten().collect();
+    assert!(received.iter().all(|line| line == "n0 1" || line == "n1 2"), "{received:?}");
+    for (zero, one) in pairs {
+        one.stop().await;
+        wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
+    }
+    wait_until(|| (streams(&left), streams(&right)) == (0, 0)).await;
+}
+
+#[tokio::test]
+async fn killed_process_is_reported_as_stopped_and_found_after_restart() {
+    let (left, right) = (Container::new(), Container::new());
+    let (peers, mut listeners) = group(2).await;
+    let address: SocketAddr = peers[1].address.parse().unwrap();
+    let one = right.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
+    one.send_until_received(&zero, 1).await;
+    right.kill().await;
+    wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
+    let again = Container::new();
+    let socket = crate::remoting::bind(address, 16).unwrap().into_socket();
+    let one = again.join("g", 1, &peers, socket).await;
+    zero.send_until_received(&one, 3).await;
+    one.send_until_received(&zero, 4).await;
+    assert_eq!(zero.received().iter().filter(|line| *line == "n1 gone").count(), 1);
+}
+
+#[tokio::test]
+async fn replacement_process_reports_its_predecessor_as_stopped() {
+    let (left, right) = (Container::new(), Container::new());
+    let (peers, mut listeners) = group(2).await;
+    let address: SocketAddr = peers[1].address.parse().unwrap();
+    let one = right.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
+    one.send_until_received(&zero, 1).await;
+    // The port is taken over so fast that it never refuses.
+    one.tasks.cancel();
+    one.tasks.ended().await;
+    let again = Container::new();
+    let socket = crate::remoting::bind(address, 16).unwrap().into_socket();
+    let next = again.join("g", 1, &peers, socket).await;
+    right.kill().await;
+    next.send_until_received(&zero, 5).await;
+    let received = zero.received();
+    let gone = received.iter().position(|line| line == "n1 gone").expect("gone");
+    let first = received.iter().position(|line| line == "n1 5").expect("the next life");
+    assert!(gone < first, "{received:?}");
+}
+
+#[tokio::test]
+async fn member_port_also_accepts_replication_connections() {
+    let container = Container::new();
+    let (peers, mut listeners) = group(2).await;
+    let mut zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    let check = async |zero: &mut TestMember, first: &[u8]| {
+        let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
+        client.write_all(first).await.unwrap();
+        let mut stream = zero.handoff_receiver.recv().await.expect("handed on");
+        let mut read = vec![0; first.len()];
+        stream.read_exact(&mut read).await.unwrap();
+        assert_eq!(read, first, "nothing of it was taken");
+    };
+    let hello = crate::protocol::ha::GREETING.to_be_bytes();
+    check(&mut zero, &hello).await;
+    check(&mut zero, &[0, 0, 0, 0, 0, 0, 0, 9]).await;
+    // Byte by byte too.
+    let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
+    for byte in hello {
+        client.write_all(&[byte]).await.unwrap();
+        tokio::task::yield_now().await;
+    }
+    assert!(zero.handoff_receiver.recv().await.is_some());
+}
+
+/// A stranger's stream that was greeted, with the roster that came.
+async fn connect_raw(address: &str, container: u128) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(&Greeting { container }.encode()).await.unwrap();
+    let mut response = [0; GREETING_BYTES];
+    stream.read_exact(&mut response).await.unwrap();
+    Greeting::decode(&response).expect("a greeting");
+    stream
+}
+
+/// Whether the other side closes the stream.
+async fn is_closed(mut stream: TcpStream) -> bool {
+    let mut bytes = Vec::new();
+    let read = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut bytes)).await;
+    read.is_ok()
+}
+
+fn roster(members: &[(&str, u32)]) -> Vec<u8> {
+    let entry = |(group, member): &(&str, u32)| (((*group).into(), MemberId(*member)), Incarnation(1));
+    let mut bytes = Vec::new();
+    Roster(members.iter().map(entry).collect()).encode(&mut bytes);
+    bytes
+}
+
+fn envelope(group: &str, from: u32, to: u32, term: i32) -> Vec<u8> {
+    let message = Message::TakeOver { term: Term(term) };
+    let envelope = Envelope { group: group.into(), from: MemberId(from), to: MemberId(to), message };
+    let mut bytes = Vec::new();
+    encode_frame(&[envelope], &mut bytes);
+    bytes
+}
+
+#[tokio::test]
+async fn invalid_input_closes_only_its_own_connection() {
+    let (left, right) = (Container::new(), Container::new());
+    let (mut peers, mut listeners) = group(2).await;
+    peers.push(Peer { member: 2, address: "127.0.0.1:1".into() });
+    let one = right.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
+    one.send_until_received(&zero, 1).await;
+    let good = [roster(&[("g", 2)]), envelope("g", 2, 0, 5)].concat();
+    let invalid_inputs: Vec<Vec<u8>> = vec![
+        // Not the roster first.
+        envelope("g", 2, 0, 66),
+        empty_frame(),
+        // Lengths that nobody sends.
+        [&good[..], &[0xFF; 8]].concat(),
+        [&good[..], &[0, 0, 0, 1]].concat(),
+        [&good[..], &0x0010_0001_u32.to_be_bytes()].concat(),
+        // A length that is not that of what is in it, and envelopes that are none.
+        [&good[..], &[0, 0, 0, 4, 0, 9, 0, 0]].concat(),
+        [&good[..], &[0, 0, 0, 9, 0, 1, 0, 1, b'g', 0, 0, 0, 2]].concat(),
+        // Nobody of a group that is here.
+        roster(&[("other", 2)]),
+        roster(&[("g", 77)]),
+    ];
+    for (number, bytes) in invalid_inputs.iter().enumerate() {
+        let mut stream = connect_raw(&peers[0].address, 1_000 + number as u128).await;
+        stream.write_all(bytes).await.unwrap();
+        assert!(is_closed(stream).await, "{number}");
+    }
+    let mut wrong = Greeting { container: 7 }.encode();
+    wrong[5] = 9;
+    let mut later = TcpStream::connect(&peers[0].address).await.unwrap();
+    later.write_all(&wrong).await.unwrap();
+    assert!(is_closed(later).await, "a later version");
+    // Whoever is silent is noticed, the frame it has begun or not.
+    let mut silent = connect_raw(&peers[0].address, 2_000).await;
+    silent.write_all(&good[..good.len() - 1]).await.unwrap();
+    assert!(is_closed(silent).await, "silent");
+    one.send_until_received(&zero, 99).await;
+    assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope before the roster");
+    assert_eq!(GREETING.to_be_bytes()[..2], crate::protocol::ha::GREETING.to_be_bytes()[..2], "told apart by more");
+}
+
+fn empty_frame() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_frame(&[], &mut bytes);
+    bytes
+}
+
+#[tokio::test]
+async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
+    let container = Container::new();
+    let (mut peers, mut listeners) = group(1).await;
+    peers.push(Peer { member: 1, address: "127.0.0.1:1".into() });
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    let mut stream = connect_raw(&peers[0].address, 9).await;
+    stream.write_all(&roster(&[("g", 1), ("g", 5), ("h", 1)])).await.unwrap();
+    for bytes in [
+        envelope("g", 0, 0, 60),
+        envelope("g", 5, 0, 61),
+        envelope("g", 2, 0, 62),
+        envelope("h", 1, 0, 63),
+        envelope("g", 1, 7, 64),
+        envelope("g", 1, 0, 1),
+    ] {
+        stream.write_all(&bytes).await.unwrap();
+    }
+    wait_until(|| !zero.received().is_empty()).await;
+    assert_eq!(zero.received(), ["n1 1"]);
+    assert_eq!(container.members.counters().dropped.load(Ordering::Relaxed), 5);
+    // It moves to another container, which is believed from then on.
+    let mut other = connect_raw(&peers[0].address, 10).await;
+    other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 2)].concat()).await.unwrap();
+    wait_until(|| zero.received().len() == 3).await;
+    stream.write_all(&envelope("g", 1, 0, 65)).await.unwrap();
+    wait_until(|| container.members.counters().dropped.load(Ordering::Relaxed) >= 6 || streams(&container) == 1).await;
+    assert_eq!(zero.received(), ["n1 1", "n1 gone", "n1 2"]);
+}

@@ -1,0 +1,266 @@
+//! The mailbox of one broker's escapes, and one task per message.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::candidates::{self, Candidate, SendOutcome};
+use super::message::EscapeMessage;
+use crate::broker::EscapeRequest;
+use crate::cluster::local_masters::LocalMasters;
+use crate::cluster::registration::Registrar;
+use crate::config;
+use crate::env::mailbox::{self, Receiver, Sender};
+use crate::env::{Env, TaskKind, Tasks};
+use crate::protocol::body::route::TopicRouteData;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::ids::{BrokerIdentity, QueueId};
+use crate::protocol::{json, topic_name};
+use crate::remoting::Client;
+
+/// Messages of one broker that may wait.
+const QUEUED_MAX: usize = 256;
+/// Messages of one broker under way at once.
+const IN_FLIGHT_MAX: usize = 16;
+/// How long one master may take (`EscapeBridge.SEND_TIMEOUT`), and one NameServer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a route counts. Java keeps one for 30 s and goes on sending to a master that has died (apache/rocketmq#7923).
+const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
+/// Topics whose routes are kept; when there are more, all are asked for again.
+const ROUTES_MAX: usize = 1_024;
+/// The master chooses the queue.
+const ANY_QUEUE: QueueId = QueueId(-1);
+
+/// Where other masters are found, and how they are asked.
+#[derive(Clone)]
+pub(crate) struct EscapeContext {
+    pub(crate) env: Env,
+    pub(crate) client: Client,
+    pub(crate) masters: LocalMasters,
+    pub(crate) registrar: Registrar,
+}
+
+/// Where one broker hands over its messages. The task ends with the broker, or with `tasks`; what is under way then is dropped,
+/// and with it the answer. A broker without `enableSlaveActingMaster` is not served.
+pub(crate) fn start(
+    context: impl FnOnce() -> EscapeContext,
+    config: &config::Broker,
+    tasks: &Tasks,
+    owner: &Arc<str>,
+) -> Sender<EscapeRequest> {
+    let (escapes, receiver) = mailbox::bounded(QUEUED_MAX);
+    if config.group.acting_master {
+        let bridge = Arc::new(Bridge {
+            context: context(),
+            identity: config.identity.clone(),
+            remote_escape: config.group.remote_escape,
+            rotation: AtomicUsize::new(0),
+            routes: Mutex::default(),
+        });
+        let (task_group, task_owner) = (tasks.clone(), Arc::clone(owner));
+        drop(tasks.spawn(TaskKind::Escape, owner, async move {
+            tokio::select! {
+                () = task_group.cancelled() => {}
+                () = bridge.run(receiver, &task_group, &task_owner) => {}
+            }
+        }));
+    }
+    escapes
+}
+
+struct Bridge {
+    context: EscapeContext,
+    identity: BrokerIdentity,
+    /// `enableRemoteEscape`.
+    remote_escape: bool,
+    rotation: AtomicUsize,
+    routes: Mutex<HashMap<String, CachedRoute>>,
+}
+
+/// Who takes a topic.
+struct CachedRoute {
+    fetched_at: Duration,
+    candidates: Vec<Candidate>,
+}
+
+/// What became of the candidates so far.
+#[derive(Default)]
+struct Attempts {
+    names: BTreeSet<String>,
+    last_error: Option<String>,
+}
+
+impl Bridge {
+    async fn run(self: Arc<Self>, mut receiver: Receiver<EscapeRequest>, tasks: &Tasks, owner: &Arc<str>) {
+        let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        while let (Ok(permit), Some(escaped)) = (Arc::clone(&permits).acquire_owned().await, receiver.recv().await) {
+            let (bridge, task_group) = (Arc::clone(&self), tasks.clone());
+            drop(tasks.spawn(TaskKind::Escape, owner, async move {
+                tokio::select! {
+                    () = task_group.cancelled() => {}
+                    () = bridge.handle_message(escaped) => {}
+                }
+                drop(permit);
+            }));
+        }
+    }
+
+    async fn handle_message(&self, EscapeRequest { message, queues, done }: EscapeRequest) {
+        if done.is_closed() {
+            return;
+        }
+        let message = EscapeMessage::new(&message, &self.identity, queues);
+        let outcome = self.deliver(&message).await;
+        if let Err(reason) = &outcome {
+            tracing::debug!(broker = %self.identity, topic = message.topic, reason, "message taken by no other master");
+        }
+        // A broker that has ended needs no answer.
+        let _gone = done.send(outcome);
+    }
+
+    async fn deliver(&self, message: &EscapeMessage) -> Result<(), String> {
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
+        let mut attempts = Attempts::default();
+        let others = self.context.masters.escape_targets(&self.identity).into_iter();
+        let local_masters =
+            others.map(|other| Candidate { name: other.name, address: other.address, queues: None }).collect();
+        if self.try_candidates(message, candidates::round_robin(local_masters, rotation), &mut attempts).await {
+            return Ok(());
+        }
+        if self.remote_escape {
+            let candidates = self.route_candidates(&message.topic, &mut attempts).await;
+            if self.try_candidates(message, candidates::round_robin(candidates, rotation), &mut attempts).await {
+                return Ok(());
+            }
+            // Whoever took nothing may be gone.
+            self.routes().remove(&message.topic);
+        }
+        Err(self.no_master_error(message, &attempts))
+    }
+
+    /// Whether one of them has stored it.
+    async fn try_candidates(
+        &self,
+        message: &EscapeMessage,
+        candidates: Vec<Candidate>,
+        attempts: &mut Attempts,
+    ) -> bool {
+        for candidate in candidates {
+            if !attempts.names.insert(candidate.name.clone()) {
+                continue;
+            }
+            match self.try_candidate(message, &candidate).await {
+                Ok(()) => return true,
+                Err(reason) => {
+                    attempts.last_error = Some(format!("{} at {}: {reason}", candidate.name, candidate.address))
+                }
+            }
+        }
+        false
+    }
+
+    /// To its own queue, where the master has that one.
+    async fn try_candidate(&self, message: &EscapeMessage, to: &Candidate) -> Result<(), String> {
+        let has_queue = to.queues.is_none_or(|queues| message.queue.0 < queues);
+        let first = if has_queue { message.queue } else { ANY_QUEUE };
+        match self.send(message, to, first).await {
+            Ok(()) => Ok(()),
+            Err((SendOutcome::MaybeInvalidQueue, _)) if first != ANY_QUEUE => {
+                self.send(message, to, ANY_QUEUE).await.map_err(|(_, reason)| reason)
+            }
+            Err((_, reason)) => Err(reason),
+        }
+    }
+
+    async fn send(&self, message: &EscapeMessage, to: &Candidate, queue: QueueId) -> Result<(), (SendOutcome, String)> {
+        let response = self.context.client.call(&to.address, message.command(queue), REQUEST_TIMEOUT).await;
+        let response = response.map_err(|error| (SendOutcome::Refused, error.to_string()))?;
+        match candidates::classify_response(response.code) {
+            SendOutcome::Stored => Ok(()),
+            outcome => Err((outcome, describe_response(&response))),
+        }
+    }
+
+    /// The masters that take a topic, or would make it.
+    async fn route_candidates(&self, topic: &str, attempts: &mut Attempts) -> Vec<Candidate> {
+        let now = self.context.env.clock.monotonic();
+        if let Some(route) = self.routes().get(topic)
+            && now < route.fetched_at + ROUTE_AGE_MAX
+        {
+            return route.candidates.clone();
+        }
+        let mut found = self.fetch_route(topic, true).await;
+        if found.as_ref().is_ok_and(Vec::is_empty) {
+            found = self.fetch_route(topic_name::AUTO_CREATE, false).await;
+        }
+        match found {
+            Ok(candidates) => {
+                let mut routes = self.routes();
+                if routes.len() >= ROUTES_MAX {
+                    routes.clear();
+                }
+                routes.insert(topic.to_owned(), CachedRoute { fetched_at: now, candidates: candidates.clone() });
+                candidates
+            }
+            Err(reason) => {
+                attempts.last_error = Some(reason);
+                Vec::new()
+            }
+        }
+    }
+
+    /// Asks one NameServer after the other, those that answered last first.
+    async fn fetch_route(&self, topic: &str, is_own_route: bool) -> Result<Vec<Candidate>, String> {
+        let mut servers = self.context.registrar.status();
+        servers.sort_by_key(|server| server.reachable != Some(true));
+        let mut last_error = "there is no NameServer to ask for its route, see namesrvAddr".to_owned();
+        for server in servers {
+            let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
+            RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
+            let response = match self.context.client.call(&server.address, command, REQUEST_TIMEOUT).await {
+                Ok(response) => response,
+                Err(error) => {
+                    last_error = format!("NameServer {}: {error}", server.address);
+                    continue;
+                }
+            };
+            match response.code {
+                response::TOPIC_NOT_EXIST => return Ok(Vec::new()),
+                response::SUCCESS => match json::from_java::<TopicRouteData>(&response.body.to_bytes()) {
+                    Ok(route) => return Ok(candidates::from_route(route, &self.identity, is_own_route)),
+                    Err(error) => {
+                        last_error = format!("NameServer {}: its route cannot be read: {error}", server.address)
+                    }
+                },
+                _ => last_error = format!("NameServer {}: {}", server.address, describe_response(&response)),
+            }
+        }
+        Err(last_error)
+    }
+
+    fn no_master_error(&self, message: &EscapeMessage, attempts: &Attempts) -> String {
+        let (topic, cluster) = (&message.topic, &self.identity.cluster);
+        match &attempts.last_error {
+            Some(last) => format!("no other master of {cluster} took a message of {topic}; the last tried: {last}"),
+            None if self.remote_escape => format!(
+                "no other master of {cluster} takes messages of {topic}: start one, or create the topic on one that runs"
+            ),
+            None => format!(
+                "no other master of {cluster} serves in this container: add one, or set enableRemoteEscape = true to use those elsewhere"
+            ),
+        }
+    }
+
+    fn routes(&self) -> MutexGuard<'_, HashMap<String, CachedRoute>> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn describe_response(response: &Command) -> String {
+    format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark"))
+}

@@ -1,0 +1,222 @@
+//! Which master a slave follows, as far as the container knows.
+//!
+//! ```text
+//! a master of the same cluster and name serves in this process ------------\
+//! the NameServers' answer to 103 that names a master, when it is news ------+--> Upstream of the slave
+//! what was known before: NameServers, or a master that spoke itself (906) --/
+//! ```
+//!
+//! The first line that has an answer counts; `haMasterAddress` replaces the address for the log, whatever the answer. A master of this
+//! process that is still joining its group is offered to nobody, but whoever knows its address from itself finds its local link too.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use tokio::sync::watch;
+
+use crate::broker::Upstream;
+use crate::config;
+use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::replication::link::local::LocalLink;
+
+/// The masters of this process, by cluster and name.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalMasters {
+    by_name: watch::Sender<LocalMasterTable>,
+}
+
+/// By cluster and name.
+pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
+
+/// A master of this process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LocalMaster {
+    /// How this process reaches it.
+    upstream: Upstream,
+    /// How it calls itself: for requests and for the log.
+    advertised: [String; 2],
+    /// It has joined its group.
+    is_online: bool,
+}
+
+/// A master that may take messages of others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EscapeTarget {
+    /// Its broker name.
+    pub(crate) name: String,
+    /// `ip:port` for requests.
+    pub(crate) address: String,
+}
+
+impl LocalMasters {
+    pub(crate) fn new() -> LocalMasters {
+        LocalMasters { by_name: watch::Sender::new(BTreeMap::new()) }
+    }
+
+    /// Signals whenever a master comes, begins to serve or ends.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<LocalMasterTable> {
+        self.by_name.subscribe()
+    }
+
+    /// A broker takes links, or has joined its group; only a master is noted.
+    pub(crate) fn register(&self, broker: &config::Broker, bind: IpAddr, local_link: &LocalLink, is_online: bool) {
+        if is_master(broker) {
+            let master = LocalMaster {
+                upstream: local_upstream(broker, bind, local_link),
+                advertised: [broker.client_endpoint(), broker.ha_endpoint()],
+                is_online,
+            };
+            self.by_name.send_modify(|known| drop(known.insert(group_key(&broker.identity), master)));
+        }
+    }
+
+    /// A broker is not there any more.
+    pub(crate) fn unregister(&self, broker: &config::Broker) {
+        if is_master(broker) {
+            self.by_name.send_modify(|known| drop(known.remove(&group_key(&broker.identity))));
+        }
+    }
+
+    /// The master of this broker's name, when it is in this process.
+    pub(crate) fn master_of(&self, broker: &config::Broker) -> Option<LocalMaster> {
+        self.by_name.borrow().get(&group_key(&broker.identity)).cloned()
+    }
+
+    /// The masters of other names in the same cluster that serve in this process.
+    pub(crate) fn escape_targets(&self, broker: &BrokerIdentity) -> Vec<EscapeTarget> {
+        let known = self.by_name.borrow();
+        let others = known
+            .iter()
+            .filter(|((cluster, name), master)| *cluster == broker.cluster && *name != broker.name && master.is_online);
+        let other = |((_, name), master): (&(String, String), &LocalMaster)| {
+            Some(EscapeTarget { name: name.clone(), address: master.upstream.address.clone()? })
+        };
+        others.filter_map(other).collect()
+    }
+}
+
+impl LocalMaster {
+    /// Whether somebody who was told these addresses was told of this master.
+    fn has_address(&self, reported: &Upstream) -> bool {
+        let own = &self.upstream;
+        let matches = |reported: &Option<String>, own: &Option<String>, advertised: &String| {
+            reported.is_some() && (reported == own || reported.as_ref() == Some(advertised))
+        };
+        matches(&reported.address, &own.address, &self.advertised[0])
+            || matches(&reported.ha_address, &own.ha_address, &self.advertised[1])
+    }
+}
+
+/// What a slave is to know of its master; `news` is what NameServers say now and did not say before, `known` what it knew.
+pub(crate) fn upstream(
+    broker: &config::Broker,
+    local_master: Option<&LocalMaster>,
+    reported: Option<Upstream>,
+    known: Upstream,
+) -> Upstream {
+    if is_master(broker) || broker.is_elected() {
+        return known;
+    }
+    let mut upstream = choose(local_master, reported, known, broker.group.acting_master);
+    if let Some(configured) = &broker.replication.master_ha_address {
+        upstream.ha_address = Some(configured.clone());
+        upstream.local_link = None;
+    }
+    upstream
+}
+
+/// A local link leads to a broker of this process, or nowhere. In a group whose slaves act as master nothing is left of a neighbour that has
+/// ended: it comes back by joining, and takes over from its slaves what they have before they copy from it again.
+fn choose(
+    local_master: Option<&LocalMaster>,
+    reported: Option<Upstream>,
+    known: Upstream,
+    acting_master: bool,
+) -> Upstream {
+    if let Some(master) = local_master.filter(|master| master.is_online) {
+        return master.upstream.clone();
+    }
+    let has_ended = |local_link: &LocalLink| {
+        local_master.is_none_or(|master| master.upstream.local_link.as_ref() != Some(local_link))
+    };
+    let known = match &known.local_link {
+        Some(local_link) if acting_master && has_ended(local_link) => Upstream::default(),
+        _ => Upstream { local_link: None, ..known },
+    };
+    let upstream = reported.unwrap_or(known);
+    match local_master.filter(|master| master.has_address(&upstream)) {
+        Some(master) => master.upstream.clone(),
+        None => upstream,
+    }
+}
+
+/// Members of DLedger groups find their leader by themselves, and Java's container does not count them as masters either.
+fn is_master(broker: &config::Broker) -> bool {
+    broker.identity.id == BrokerId::MASTER && !broker.is_elected()
+}
+
+fn group_key(identity: &BrokerIdentity) -> (String, String) {
+    (identity.cluster.clone(), identity.name.clone())
+}
+
+/// Addresses under which this process reaches a broker of its own: `brokerIP1` may be one that only others can use.
+fn local_upstream(broker: &config::Broker, bind: IpAddr, local_link: &LocalLink) -> Upstream {
+    let endpoint = |advertised: IpAddr, port| {
+        let ip = if bind.is_unspecified() { advertised } else { bind };
+        Some(SocketAddr::new(ip, port).to_string())
+    };
+    Upstream {
+        address: endpoint(broker.addresses.client, broker.ports.main),
+        ha_address: endpoint(broker.addresses.ha, broker.ports.ha),
+        local_link: Some(local_link.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn upstream(name: &str) -> Upstream {
+        Upstream { address: Some(name.to_owned()), ha_address: Some(format!("{name}-ha")), local_link: None }
+    }
+
+    fn master(name: &str, local_link: &LocalLink, is_online: bool) -> LocalMaster {
+        let upstream = Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
+        let advertised = [format!("{name}-outside"), format!("{name}-ha-outside")];
+        LocalMaster { upstream, advertised, is_online }
+    }
+
+    #[test]
+    fn online_local_master_is_preferred_over_name_server_and_last_known_master() {
+        let local_link = LocalLink::new().0;
+        let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: Upstream, expected: Upstream| {
+            assert_eq!(choose(local_master.as_ref(), reported.map(upstream), known, true), expected);
+        };
+        let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
+        let serving = || Some(master("beside", &local_link, true));
+        let joining = || Some(master("beside", &local_link, false));
+        check(serving(), Some("told"), upstream("known"), with_local_link("beside"));
+        check(None, Some("told"), upstream("known"), upstream("told"));
+        check(None, None, upstream("known"), upstream("known"));
+        check(None, None, Upstream::default(), Upstream::default());
+        // Whoever joins is found by those it has told.
+        check(joining(), None, Upstream::default(), Upstream::default());
+        check(joining(), None, upstream("known"), upstream("known"));
+        check(joining(), Some("told"), upstream("beside"), upstream("told"));
+        check(joining(), None, upstream("beside"), with_local_link("beside"));
+        check(joining(), None, upstream("beside-outside"), with_local_link("beside"));
+        check(joining(), None, with_local_link("beside"), with_local_link("beside"));
+    }
+
+    #[test]
+    fn stopped_local_master_is_forgotten_in_acting_master_mode() {
+        let check = |local_master: Option<LocalMaster>, acting_master: bool, expected: Upstream| {
+            let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("beside") };
+            assert_eq!(choose(local_master.as_ref(), None, known, acting_master), expected);
+        };
+        check(None, false, upstream("beside"));
+        check(None, true, Upstream::default());
+        // It is back already, and joins.
+        check(Some(master("beside", &LocalLink::new().0, false)), true, Upstream::default());
+    }
+}

@@ -1,0 +1,176 @@
+//! How one broker stands with one NameServer. Three kinds of requests, none of which waits for another:
+//!
+//! ```text
+//! registered or not:  register, query, unregister     one under way
+//! signs of life:      heartbeat                       one under way: sent, or waiting for a connection
+//! who else is there:  members                         one under way
+//! ```
+//!
+//! So a registration that hangs at a slow NameServer costs no heartbeat, and the broker is not dropped meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::members::MemberPoll;
+use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload};
+use crate::cluster::registration::Membership;
+use crate::protocol::ids::BrokerId;
+
+/// First pause after a failure.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+/// Longest pause between two tries; Java waits for its next period, 30 s.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Bounds of `registerNameServerPeriod` (`BrokerController.startRegisterService`).
+const PERIOD_MIN: Duration = Duration::from_secs(10);
+const PERIOD_MAX: Duration = Duration::from_secs(60);
+/// A slave that does not reach its master, or whose NameServer knows none, asks it again after this long; Java waits for its next period.
+const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct RegistrationState {
+    /// The revision it has; `None` when it has none that we know of.
+    pub registered_revision: Option<u64>,
+    /// It took a registration over the connection of today, and may have kept it even if a later one failed.
+    pub maybe_registered: bool,
+    /// Which registration, query or unregistration is under way, with the revision it carries.
+    pub in_flight: Option<(CallKind, u64)>,
+    /// When to register or query next.
+    pub due: Duration,
+    pub failures: u32,
+    /// The broker is leaving; what to unregister.
+    pub pending_unregister: Option<Arc<RegistrationPayload>>,
+    /// Who is in the broker's group.
+    pub member_poll: MemberPoll,
+    heartbeat_due: Duration,
+    heartbeat_in_flight: bool,
+    /// It is a slave, and this NameServer knows no master of its name.
+    master_unknown: bool,
+}
+
+impl RegistrationState {
+    pub fn new(now: Duration) -> RegistrationState {
+        RegistrationState {
+            registered_revision: None,
+            maybe_registered: false,
+            in_flight: None,
+            due: now,
+            failures: 0,
+            pending_unregister: None,
+            member_poll: MemberPoll::new(now),
+            heartbeat_due: now,
+            heartbeat_in_flight: false,
+            master_unknown: false,
+        }
+    }
+
+    /// The NameServer has forgotten the broker with its connection.
+    pub fn on_connection_lost(&mut self, now: Duration) {
+        self.registered_revision = None;
+        self.maybe_registered = false;
+        self.schedule_now(now);
+    }
+
+    /// Registers or queries now; a NameServer that fails keeps its pause: a busy broker must not turn it into a storm.
+    pub fn schedule_now(&mut self, now: Duration) {
+        if self.failures == 0 {
+            self.due = now;
+        }
+    }
+
+    /// What is to be sent now; each is under way until it has ended. `broker` is `None` when it was removed.
+    pub fn take_due(&mut self, broker: Option<&BrokerEntry>, now: Duration) -> impl Iterator<Item = CallKind> + use<> {
+        let call = self.next_call(broker, now);
+        if let Some(kind) = call {
+            self.in_flight = Some((kind, broker.map_or(0, |broker| broker.revision)));
+        }
+        let group = broker.and_then(BrokerEntry::group);
+        let heartbeat = group.filter(|group| self.next_heartbeat(group).is_some_and(|due| due <= now)).map(|group| {
+            self.heartbeat_in_flight = true;
+            self.heartbeat_due = now + group.heartbeat_every;
+            CallKind::Heartbeat
+        });
+        let polls_members = broker
+            .and_then(BrokerEntry::member_poll_interval)
+            .is_some_and(|period| self.member_poll.take_due(period, now));
+        [call, heartbeat, polls_members.then_some(CallKind::Members)].into_iter().flatten()
+    }
+
+    fn next_call(&self, broker: Option<&BrokerEntry>, now: Duration) -> Option<CallKind> {
+        if self.in_flight.is_some() {
+            return None;
+        }
+        if self.pending_unregister.is_some() {
+            return Some(CallKind::Unregister);
+        }
+        let broker = broker.filter(|broker| !broker.is_joining() && self.due <= now)?;
+        let current = self.registered_revision == Some(broker.revision);
+        // Only a registration is answered with the master.
+        let query_first = !broker.payload.registration.force && !self.master_unknown && !broker.seeks_master;
+        Some(if current && query_first { CallKind::Query } else { CallKind::Register })
+    }
+
+    fn next_heartbeat(&self, group: &Membership) -> Option<Duration> {
+        (!group.joining && self.maybe_registered && !self.heartbeat_in_flight && self.pending_unregister.is_none())
+            .then_some(self.heartbeat_due)
+    }
+
+    /// When something is due next, if nothing happens before.
+    pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
+        let group = broker.group();
+        let call = (self.in_flight.is_none() && !broker.is_joining()).then_some(self.due);
+        let heartbeat = group.and_then(|group| self.next_heartbeat(group));
+        let member_query = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
+        [call, heartbeat, member_query].into_iter().flatten().min()
+    }
+
+    /// A request has ended; the revision it carried, 0 for those that carry none. `None` when it was not under way.
+    pub fn complete(&mut self, kind: CallKind) -> Option<u64> {
+        match kind {
+            CallKind::Heartbeat => std::mem::take(&mut self.heartbeat_in_flight).then_some(0),
+            CallKind::Members => Some(0),
+            CallKind::Register | CallKind::Query | CallKind::Unregister => {
+                self.in_flight.take().map(|(_, revision)| revision)
+            }
+        }
+    }
+
+    /// What came of a registration, a query or a heartbeat.
+    pub fn apply(&mut self, kind: CallKind, revision: u64, outcome: &Outcome, broker: &BrokerEntry, now: Duration) {
+        if kind == CallKind::Register {
+            let is_slave = broker.payload.registration.id != BrokerId::MASTER;
+            self.master_unknown = is_slave && *outcome == Outcome::Done;
+        }
+        let period = match self.master_unknown || broker.seeks_master {
+            true => MASTER_LOOKUP_INTERVAL,
+            false => broker.payload.registration.period.clamp(PERIOD_MIN, PERIOD_MAX),
+        };
+        let next = if revision == broker.revision { now + period } else { now };
+        match (kind, outcome) {
+            (CallKind::Heartbeat, Outcome::Done) => {}
+            (_, Outcome::Done | Outcome::Master(_) | Outcome::Members(_)) => {
+                if let Some(group) = broker.group().filter(|_| !self.maybe_registered) {
+                    self.heartbeat_due = now + group.heartbeat_every;
+                }
+                self.registered_revision = Some(revision);
+                self.maybe_registered = true;
+                self.failures = 0;
+                self.due = next;
+            }
+            (_, Outcome::Changed(false)) => {
+                self.failures = 0;
+                self.due = next;
+            }
+            (_, Outcome::Changed(true)) => {
+                self.registered_revision = None;
+                self.due = now;
+            }
+            (_, Outcome::Refused(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
+                self.registered_revision = None;
+                self.maybe_registered &= kind != CallKind::Heartbeat;
+                let backoff = RETRY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_MAX);
+                self.failures = self.failures.saturating_add(1);
+                self.due = now + backoff;
+            }
+        }
+    }
+}

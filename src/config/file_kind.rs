@@ -1,0 +1,60 @@
+//! What kind of file somebody names: one rule, by its keys.
+
+use std::path::Path;
+
+use super::error::Error;
+use super::keys::Section;
+use super::raw::RawTable;
+
+/// Whether a text is TOML: everything of ours stands in a table there, and properties have none.
+pub fn is_toml(file: &Path, text: &str) -> bool {
+    let is_table_header = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
+    file.extension().is_some_and(|extension| extension == "toml")
+        || text.lines().any(|line| is_table_header(line.trim()))
+}
+
+/// Whose properties these are: keys that only one kind of file has tell.
+///
+/// # Errors
+/// When none or more than one kind has such keys; the message names the key that decides.
+pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
+    const KINDS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
+    let is_exclusive_to = |section: Section, name: &str| {
+        section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
+    };
+    let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
+    // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has too.
+    let is_controller_key = |name: &str| Section::Controller.knows(name);
+    let names = || table.entries.iter().map(|entry| entry.key.as_str());
+    if names().any(|name| is_controller_key(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
+        let has_non_controller_key =
+            |kind: &Section| names().any(|name| is_exclusive_to(*kind, name) && !is_controller_key(name));
+        match KINDS.into_iter().filter(has_non_controller_key).collect::<Vec<_>>().as_slice() {
+            [] => return Ok(Section::Controller),
+            [kind] => return Ok(*kind),
+            _ => {}
+        }
+    }
+    match KINDS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
+        [section] => Ok(*section),
+        others => {
+            let names = if others.is_empty() { KINDS.as_slice() } else { others };
+            let mut kinds = names.iter().map(|section| kind(*section)).collect::<Vec<_>>().join(", or ");
+            if others.is_empty() {
+                kinds = format!("{kinds}, or {}", kind(Section::Controller));
+            }
+            Err(Error::Ambiguous { file: table.location.file.display().to_string(), kinds })
+        }
+    }
+}
+
+/// In words, with the key that only such a file needs.
+fn kind(section: Section) -> &'static str {
+    match section {
+        Section::Container => "of a container, which names its brokers in brokerConfigPaths",
+        Section::Namesrv => "of a NameServer, which has kvConfigPath",
+        Section::Proxy => "of a Proxy, which is JSON",
+        Section::Controller => "of a Controller, which has controllerDLegerPeers",
+        Section::Broker | Section::Http => "of a broker, which has brokerName",
+    }
+}

@@ -1,0 +1,175 @@
+//! Properties files as people publish and save them: Java takes them all.
+
+use std::path::Path;
+
+use super::{diagnostic_lines, fake_host, load};
+use crate::config::{BUILT_IN, Config, summary};
+
+const BROKER: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
+
+/// What the user sees of a file named by itself: errors or warnings, or else the summary.
+fn check(content: &[u8], expected: &[&str]) {
+    let host_env =
+        fake_host(&[("broker-b.conf", BROKER), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
+    let loaded = Config::load(Path::new("x.conf"), content, &host_env);
+    let actual = match &loaded {
+        Ok((config, warnings)) if warnings.0.is_empty() => summary(config).lines().map(str::to_owned).collect(),
+        _ => diagnostic_lines(loaded),
+    };
+    assert_eq!(actual, expected, "{}", String::from_utf8_lossy(content));
+}
+
+const EXPECTED_SUMMARY: [&str; 4] = [
+    "registers   nowhere",
+    "",
+    "BROKER      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
+    "broker-b-0  DefaultCluster  ASYNC_MASTER  10.0.0.1:20911  20909  20912  async  /home/mq/store",
+];
+
+#[test]
+fn the_file_kind_is_detected_from_its_keys() {
+    check(BROKER.as_bytes(), &EXPECTED_SUMMARY);
+    // Java's port of a broker in no container.
+    let standalone_row = EXPECTED_SUMMARY[3].replace("20911  20909  20912", "10911  10909  10912");
+    check(
+        BROKER.replace("listenPort=20911\n", "").as_bytes(),
+        &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], EXPECTED_SUMMARY[2], &standalone_row],
+    );
+    check(
+        b"listenPort=9000\nkvConfigPath=/data/kv.json\n",
+        &["namesrv     0.0.0.0:9000", "registers   at 127.0.0.1:9000"],
+    );
+    check(
+        b"listenPort=10811\nnamesrvAddr=10.0.0.1:9876,10.0.0.2:9876\nbrokerConfigPaths=broker-b.conf\n",
+        &[
+            "container   0.0.0.0:10811 and 10809",
+            "registers   at 10.0.0.1:9876 and 10.0.0.2:9876",
+            EXPECTED_SUMMARY[1],
+            EXPECTED_SUMMARY[2],
+            EXPECTED_SUMMARY[3],
+        ],
+    );
+    let (container, broker) =
+        ("of a container, which names its brokers in brokerConfigPaths", "of a broker, which has brokerName");
+    check(b"brokerConfigPaths=\n", &["x.conf: nothing to run: name the file of a broker in brokerConfigPaths"]);
+    let all = format!(
+        "x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}, or of a NameServer, which has kvConfigPath, or of a Controller, which has controllerDLegerPeers"
+    );
+    check(b"listenPort=9876\n", &[all.as_str()]);
+    let two = format!("x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}");
+    check(b"brokerName=a\nbrokerConfigPaths=broker-b.conf\n", &[two.as_str()]);
+    // Whatever it is called.
+    let toml = "[namesrv]\nlistenPort = 9000\n";
+    check(
+        toml.as_bytes(),
+        &["container   0.0.0.0:10811 and 10809", "namesrv     0.0.0.0:9000", "registers   at 127.0.0.1:9000"],
+    );
+}
+
+#[test]
+fn encoding_and_line_endings_do_not_matter() {
+    let utf16: Vec<u8> = format!("\u{feff}{BROKER}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [
+        format!("\u{feff}{BROKER}").into_bytes(),
+        utf16,
+        BROKER.replace('\n', "\r").into_bytes(),
+        BROKER.replace('\n', "\r\n").into_bytes(),
+    ] {
+        check(&content, &EXPECTED_SUMMARY);
+    }
+    let toml = "\u{feff}[namesrv]\r\nlistenPort = 9000\r\n";
+    assert_eq!(diagnostic_lines(load(toml, &fake_host(&[], &[]))), [] as [&str; 0]);
+}
+
+#[test]
+fn input_that_java_tolerates_is_accepted_with_a_warning() {
+    let with = |keys: &str| format!("{BROKER}{keys}\n");
+    check(
+        with("storePathRootdir=/data").as_bytes(),
+        &["warning: x.conf:5: storePathRootdir: Java ignores this key too, did you mean storePathRootDir?"],
+    );
+    check(
+        with("tlsEnable=true").as_bytes(),
+        &[
+            "warning: x.conf:5: tlsEnable: Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode",
+        ],
+    );
+    let clamped = "the value is out of bounds and means the nearest one within, as in Java";
+    for key in ["diskMaxUsedSpaceRatio=99", "registerNameServerPeriod=5000", "maxMessageSize=52428800"] {
+        let name = key.split('=').next().unwrap_or_default();
+        check(with(key).as_bytes(), &[format!("warning: x.conf:5: {name}: {clamped}").as_str()]);
+    }
+    check(
+        with("storePathRootDir=D:\\rocketmq\\store").as_bytes(),
+        &["warning: x.conf:5: storePathRootDir: the backslash is no part of the value, write \\\\ or /"],
+    );
+    check(
+        with("deleteCommitLogFilesInterval=100\ndestroyMapedFileIntervalForcibly=1000").as_bytes(),
+        &[
+            "warning: x.conf:6: destroyMapedFileIntervalForcibly: Not needed: whoever reads a file that is deleted reads on, and \
+           nothing waits for that.",
+        ],
+    );
+}
+
+#[test]
+fn a_host_name_is_advertised_unresolved() {
+    let text = BROKER.replace("10.0.0.1", "mq.example");
+    let row = EXPECTED_SUMMARY[3].replace("10.0.0.1:20911", "mq.example:20911");
+    let header = EXPECTED_SUMMARY[2].replace("ADDRESS         ", "ADDRESS           ");
+    check(text.as_bytes(), &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], &header, &row]);
+}
+
+#[test]
+fn brokers_without_a_name_server_cause_a_warning() {
+    let check = |vars: &[(&str, &str)], expected: &[&str]| {
+        let loaded = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &fake_host(&[], vars));
+        let (config, mut warnings) = loaded.expect("right");
+        config.warn_unregistered(&mut warnings);
+        assert_eq!(diagnostic_lines(Ok((config, warnings))), expected);
+    };
+    let warning = "warning: x.conf:1: namesrvAddr: nobody names a NameServer, nor does NAMESRV_ADDR of the environment: clients do not \
+                   find the brokers";
+    check(&[], &[warning]);
+    check(&[("NAMESRV_ADDR", "n:9876")], &[]);
+}
+
+#[test]
+fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
+    let with = |text: &str, files: [&str; 2], vars: &[(&str, &str)]| {
+        let files = [("b.conf", files[0]), ("c.conf", files[1])];
+        let loaded = load(text, &fake_host(&files, vars));
+        loaded.map(|(config, warnings)| (config.container.namesrv_addrs.join(" "), warnings.0.len()))
+    };
+    let both = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude = \"c.conf\"\n";
+    let b = "brokerName=b\nnamesrvAddr=n:1;m:1\n";
+    let c = "brokerName=c\nlistenPort=7000\n";
+    let expect_ok = |addrs: &str, warnings| Ok((addrs.to_owned(), warnings));
+    assert_eq!(
+        with(both, [b, c], &[("NAMESRV_ADDR", "e:1")]),
+        expect_ok("n:1 m:1", 0),
+        "a file is nearer than the environment"
+    );
+    assert_eq!(with(&format!("[namesrv]\n{both}"), [b, c], &[]), expect_ok("127.0.0.1:9876", 1));
+    assert_eq!(with(&format!("[container]\nnamesrvAddr = \"x:1\"\n{both}"), [b, c], &[]), expect_ok("x:1", 1));
+    let other = with(both, [b, &format!("{c}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
+    let expected = "c.conf:3: namesrvAddr of c-0 is another one than that of b-0: the brokers of one process register at the same \
+                    NameServers, name them in [container]";
+    assert_eq!(other, Err(expected.to_owned()));
+}
+
+#[test]
+fn a_stock_file_keeps_java_defaults_under_the_built_in_configuration() {
+    let text = format!("{BUILT_IN}\n[[broker]]\ninclude = \"stock.conf\"\n");
+    let host_env = fake_host(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
+    let (config, _) = load(&text, &host_env).expect("right");
+    let stock = config.brokers.last().expect("five and one");
+    assert_eq!(
+        (stock.store.root.to_str(), stock.client_endpoint().as_str()),
+        (Some("/home/mq/store"), "10.0.0.7:30911")
+    );
+    // So it is when it is added to a running container, which says that nobody elsewhere reaches it.
+    let (added, warnings) = config.broker_from_conf(Path::new("stock.conf"), &host_env).expect("right");
+    assert_eq!((&added.store.root, added.addresses), (&stock.store.root, stock.addresses));
+    assert_eq!(warnings.0.iter().map(|warning| warning.key.as_str()).collect::<Vec<_>>(), ["brokerIP1"]);
+}

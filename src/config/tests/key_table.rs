@@ -1,0 +1,146 @@
+//! The table of keys, `container.toml` and docs/reference/configuration.md say the same.
+
+use std::collections::BTreeSet;
+
+use super::{fake_host, load};
+use crate::config::keys::{Default, Key, Kind, Section};
+use crate::config::raw::{RawValue, read_toml};
+use crate::config::resolve::default_value;
+use crate::config::{BUILT_IN, Errors, ignored_keys, reference_docs};
+
+#[test]
+fn the_reference_docs_match_the_key_table() {
+    let check = |committed: &str, generated: &str, command: &str| {
+        let differs = committed.lines().zip(generated.lines()).find(|(committed, generated)| committed != generated);
+        assert_eq!(differs, None, "run: cargo run -- check {command}");
+        assert_eq!(committed.len(), generated.len(), "run: cargo run -- check {command}");
+    };
+    check(
+        include_str!("../../../docs/reference/configuration.md"),
+        &document(),
+        "--keys > docs/reference/configuration.md",
+    );
+    assert!(document().contains("stand in tables below: `grpc`, `limits`, `log`, `raft`, `tls`, `topics`."));
+    check(
+        include_str!("../../../docs/reference/ignored-keys.md"),
+        &ignored_keys(),
+        "--ignored-keys > docs/reference/ignored-keys.md",
+    );
+}
+
+#[test]
+fn every_key_is_unique_and_has_a_valid_default() {
+    for section in Section::ALL {
+        let mut names = BTreeSet::new();
+        for key in section.keys() {
+            assert!(names.insert(key.name), "{} twice in {}", key.name, section.title());
+            assert!(key.doc.ends_with('.'), "{}", key.name);
+            if let Default::Value(text) = key.default {
+                default_value(key, text);
+            }
+        }
+        let refused = section.refused().iter().map(|refused| refused.name);
+        for name in refused {
+            assert!(!names.contains(name), "{name} is implemented in {}", section.title());
+        }
+        for name in section.known_to_java() {
+            assert!(section.obsolete_keys().iter().all(|(key, _)| *key != name), "Java does read {name}");
+        }
+    }
+}
+
+/// Every bound of every key fits the type it is read into, every value of every key is accepted by whoever reads it.
+#[test]
+fn every_key_is_readable_at_its_bounds() {
+    for section in Section::ALL {
+        for key in section.keys().filter(|key| key.name != "include") {
+            for value in samples(key) {
+                let header = match section {
+                    Section::Broker => "[[broker]]\nbrokerName = \"sample\"".to_owned(),
+                    other => format!("[namesrv]\n{}", if other == Section::Namesrv { "" } else { other.title() }),
+                };
+                let header = if key.name == "brokerName" { "[[broker]]".to_owned() } else { header };
+                let text = format!("{header}\n{} = {value}\n", key.name);
+                if let Err(errors) = load(&text, &fake_host(&[("x.conf", "brokerName=x")], &[])) {
+                    assert_only_cross_key_errors(&errors, key);
+                }
+            }
+        }
+    }
+}
+
+/// The value itself is taken; rules between keys may still object to it.
+fn assert_only_cross_key_errors(errors: &Errors, key: &Key) {
+    let text = errors.to_string();
+    assert!(!text.contains("expected") && !text.contains("unknown"), "{}: {text}", key.name);
+}
+
+fn samples(key: &Key) -> Vec<String> {
+    match key.kind {
+        Kind::Bool => vec!["true".into(), "false".into()],
+        Kind::Int { min, max } | Kind::Bytes { min, max } | Kind::Time { min, max, .. } => {
+            vec![min.to_string(), max.to_string()]
+        }
+        Kind::Words(words) => words.iter().map(|word| format!("{word:?}")).collect(),
+        Kind::Name | Kind::Text => vec!["\"x\"".into()],
+        Kind::Path => vec!["\"/x\"".into()],
+        Kind::Ip => vec!["\"::1\"".into()],
+        Kind::Host => vec!["\"::1\"".into(), "\"broker-a.example\"".into()],
+        Kind::Endpoint => vec!["\"[::1]:1\"".into()],
+        Kind::Address => vec!["\"\"".into(), "\"x:1\"".into()],
+        Kind::Addresses => vec!["[]".into(), "\"x:1\"".into()],
+        Kind::List(_) => vec!["[]".into(), "\"x.conf\"".into()],
+        Kind::Peers => vec!["[]".into(), "\"n0-x:1;n1-x-y:2\"".into()],
+        Kind::Member => vec!["\"\"".into(), "\"n7\"".into()],
+        Kind::Members => vec!["[]".into(), "\"n0;n1\"".into()],
+        Kind::Span { min, max } => vec![format!("[{min}, {max}]"), format!("\"{max};{max}ms\"")],
+        Kind::HoursOfDay => vec!["4".into(), "\"04;23\"".into()],
+        Kind::Delays => vec!["\"1s\"".into()],
+    }
+}
+
+#[test]
+fn commented_lines_of_container_toml_show_defaults() {
+    let mut checked_lines = 0;
+    let mut section = None;
+    let mut prefix = "";
+    for line in BUILT_IN.lines() {
+        let line = line.split("  #").next().unwrap_or(line).trim_end();
+        if let Some(table) = line.strip_prefix('[') {
+            (section, prefix) = match table.trim_matches(['[', ']']) {
+                "container" => (Some(Section::Container), ""),
+                "container.limits" => (Some(Section::Container), "limits."),
+                "container.log" => (Some(Section::Container), "log."),
+                "http" => (Some(Section::Http), ""),
+                "proxy" => (Some(Section::Proxy), ""),
+                "namesrv" => (Some(Section::Namesrv), ""),
+                "defaults" | "broker" => (Some(Section::Broker), ""),
+                "broker.limits" => (Some(Section::Broker), "limits."),
+                other => panic!("unknown table {other}"),
+            };
+        }
+        let Some((name, value)) = line.strip_prefix("# ").and_then(|line| line.split_once(" = ")) else {
+            continue;
+        };
+        if name == "include" || name.contains([' ', '`']) {
+            continue;
+        }
+        let section = section.expect("keys stand in tables");
+        let key = section.key(&format!("{prefix}{name}")).unwrap_or_else(|| panic!("{name} is no key"));
+        let Default::Value(default) = key.default else {
+            panic!("{name} has no fixed default");
+        };
+        let value = key.kind.read(&toml_value(value));
+        assert_eq!(value, Some(default_value(key, default)), "{name}");
+        checked_lines += 1;
+    }
+    assert!(checked_lines > 10, "the lines were not recognized");
+}
+
+fn toml_value(value: &str) -> RawValue {
+    let mut errors = Errors::default();
+    let text = format!("[defaults]\nkey = {value}");
+    let document = read_toml(&std::path::Path::new("x").into(), text.as_bytes(), &mut errors);
+    assert_eq!(errors, Errors::default(), "{value}");
+    document.and_then(|document| document.defaults).expect("a table").entries.remove(0).value
+}

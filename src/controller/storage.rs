@@ -1,0 +1,73 @@
+//! A Controller's files. Everything here blocks.
+//!
+//! ```text
+//! controllerStorePath/controller-n0/state      its file (snapshot.rs)
+//!                                   imported   Java's log was read once; by now it is out of date
+//!                     dledger-n0/data/         Java's log, never written here
+//! ```
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::error::OpenError;
+use super::java_log;
+use super::log::initial_hard_state;
+use crate::config;
+use crate::env::{Disk, LockGuard};
+use crate::protocol::raft::Term;
+use crate::raft::HardState;
+
+/// Terms that are passed over after Java's: another member's log may have a few more.
+const TERMS_SKIPPED: i32 = 1_000;
+
+/// A folder that is this Controller's.
+pub(super) struct LockedDir {
+    pub(super) lock: Arc<dyn LockGuard>,
+    /// Of its file, unless it is new.
+    pub(super) content: Option<Vec<u8>>,
+}
+
+pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<LockedDir, OpenError> {
+    let file = config.file();
+    let dir = file.parent().unwrap_or(&file);
+    let dir_error = |source| OpenError::Directory { path: dir.to_owned(), source };
+    disk.create_dir(dir).and_then(|()| disk.sync_dir(&config.store)).map_err(dir_error)?;
+    let lock = disk.lock_dir(dir).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => dir_error(io::Error::other("a Controller of the same id runs there")),
+        _ => dir_error(error),
+    })?;
+    let mut content = read(disk, &file).map_err(dir_error)?;
+    let (java_log_dir, imported) =
+        (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), dir.join("imported"));
+    if disk.exists(&java_log_dir) && !disk.exists(&imported) {
+        if content.is_none() {
+            let snapshot = java_log::replay(disk, &java_log_dir)
+                .map_err(|source| OpenError::JavaLog { path: java_log_dir.clone(), source })?;
+            let hard_state = HardState {
+                term: Term(snapshot.position.epoch.0.saturating_add(TERMS_SKIPPED)),
+                ..initial_hard_state(config)
+            };
+            disk.replace(&file, content.insert(snapshot.to_file(&hard_state)), None).map_err(dir_error)?;
+            tracing::info!(from = %java_log_dir.display(), entries = %snapshot.position.end, "the log of Java's Controller is taken over");
+        }
+        disk.replace(&imported, &[], None).map_err(dir_error)?;
+    }
+    Ok(LockedDir { lock: lock.into(), content })
+}
+
+/// None if there is no such file.
+pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> {
+    match disk.read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Puts changed keys into `configStorePath`; its other lines stay.
+pub(super) fn persist_config_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
+    let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
+    let before = read(disk, file)?.unwrap_or_default();
+    file.parent().map_or(Ok(()), |dir| disk.create_dir(dir))?;
+    disk.replace(file, config::rewrite(&config::text_of_properties(&before), file, changes).as_bytes(), None)
+}

@@ -1,0 +1,208 @@
+//! Other programs: processes that end with their owner, what they say in a file, their ports and their folder.
+
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+
+/// A child that does not outlive its owner.
+#[derive(Debug)]
+pub struct ChildProcess {
+    child: Child,
+    log: PathBuf,
+}
+
+impl ChildProcess {
+    /// Starts it without input; what it prints goes to the file `log`.
+    ///
+    /// # Errors
+    /// There is no such program, or the file cannot be written.
+    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    pub fn start(command: &mut Command, log: &Path) -> io::Result<ChildProcess> {
+        let output = File::create(log)?;
+        let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
+        Ok(ChildProcess { child, log: log.to_owned() })
+    }
+
+    /// Its number.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Whether it runs no more.
+    pub fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Sends a signal; nothing happens when it has ended.
+    fn signal(&self, signal: Signal) {
+        // The child has not been waited for while it is ours, so its number is nobody else's.
+        if let Err(error) = kill_process(Pid::from_child(&self.child), signal) {
+            tracing::debug!(%error, "signal");
+        }
+    }
+
+    /// As an operator stops it: SIGTERM.
+    pub fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    /// It takes no processor until it is resumed; what clients send waits in its sockets.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    /// After [`ChildProcess::pause`].
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    /// Ends it as a crash does, and waits for that.
+    pub fn kill(&mut self) {
+        if !self.has_exited() {
+            let killed = self.child.kill().and_then(|()| self.child.wait());
+            if let Err(error) = killed {
+                tracing::debug!(%error, "kill");
+            }
+        }
+    }
+
+    /// All it has said.
+    #[must_use]
+    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    pub fn output(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+}
+
+impl Drop for ChildProcess {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// A folder of its own among the system's temporary ones (`TMPDIR`), removed with all that is in it at the end.
+#[derive(Debug)]
+pub struct TemporaryDir(PathBuf);
+
+impl TemporaryDir {
+    /// Makes it; its name begins with `name`.
+    ///
+    /// # Errors
+    /// It cannot be made.
+    pub fn new(name: &str) -> io::Result<TemporaryDir> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        loop {
+            let number = NEXT.fetch_add(1, Ordering::Relaxed);
+            let path = std::env::temp_dir().join(format!("{name}-{}-{number}", std::process::id()));
+            match std::fs::create_dir(&path) {
+                Ok(()) => return Ok(TemporaryDir(path)),
+                // Of a process that had the same number and was killed.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+            }
+        }
+    }
+
+    /// Where it is.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TemporaryDir {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            tracing::warn!(path = %self.0.display(), %error, "a temporary folder stays");
+        }
+    }
+}
+
+/// From now on this process may open as many files as it is allowed to. Who starts many programs holds ports and connections for each.
+pub fn raise_file_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // Below the limit that was set for it a process may do that; if not, less is open at once.
+    let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+/// Below the ephemeral range, where any outgoing connection may take a port.
+const FIRST_PORT: u16 = 12_000;
+const PORT_COUNT: u16 = 16_000;
+
+/// The claims of this process; its end gives them back.
+static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
+
+/// A port that is free together with those at these distances, for as long as this process runs: a server on it may stop and come
+/// back. That it can be bound now is not enough, another process could find it free between a stop and a start; so each port
+/// has a file that its owner keeps locked.
+///
+/// # Errors
+/// No ports are free, or the folder of the locks cannot be made.
+pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
+    let dir = std::env::temp_dir().join("mqcontainer-ports");
+    match std::fs::create_dir(&dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
+    let first_index = u16::try_from(std::process::id() % u32::from(PORT_COUNT)).unwrap_or(0);
+    for step in 0..PORT_COUNT {
+        let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
+        let at = |distance: &i32| port.checked_add_signed(i16::try_from(*distance).ok()?);
+        let ports: Vec<u16> = distances.iter().filter_map(at).collect();
+        let claims: Vec<File> = ports.iter().map_while(|port| lock(&dir.join(port.to_string()), *port)).collect();
+        if claims.len() == distances.len() {
+            claimed.extend(claims);
+            return Ok(port);
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at distances {distances:?}")))
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is the door")]
+fn lock(path: &Path, port: u16) -> Option<File> {
+    let file = File::options().create(true).append(true).open(path).ok()?;
+    file.try_lock().ok()?;
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok().then_some(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn child_logs_to_a_file_and_is_killed_on_drop() {
+        let dir = TemporaryDir::new("mqcontainer-test").unwrap();
+        let log = dir.path().join("log");
+        let mut program =
+            ChildProcess::start(Command::new("sh").args(["-c", "echo said; exec sleep 60"]), &log).unwrap();
+        while program.output() != "said\n" {
+            std::thread::yield_now();
+        }
+        assert!(!program.has_exited());
+        program.terminate();
+        while !program.has_exited() {
+            std::thread::yield_now();
+        }
+        let other = ChildProcess::start(Command::new("sleep").arg("60"), &log).unwrap();
+        let pid = Pid::from_child(&other.child);
+        drop(other);
+        assert!(kill_process(pid, Signal::CONT).is_err(), "there is no such process any more");
+        let path = dir.path().to_owned();
+        drop(dir);
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn ports_are_claimed_once() {
+        let (one, other) = (claim_port(&[0, 1]).unwrap(), claim_port(&[-1, 0]).unwrap());
+        assert!(other < one || other > one + 2, "{one} {other}");
+    }
+}

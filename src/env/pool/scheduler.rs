@@ -1,0 +1,252 @@
+//! Whose job is next: pure.
+//!
+//! Every share has a clock that goes on by the thread time its jobs took, divided by its weight; the job of the share whose clock is behind
+//! all others is next (stride scheduling, Waldspurger and Weihl 1995). A share that was idle begins where the others are: it has saved up
+//! nothing.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::env::DeviceId;
+
+/// Nanoseconds of thread time that a job is thought to take until it has run; so many jobs of one share do not begin at one time because none
+/// was charged yet.
+const ESTIMATED_JOB_NANOS: u64 = 100_000;
+
+/// Which share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ShareId(u64);
+
+#[derive(Debug)]
+struct ShareQueue<T> {
+    weight: u64,
+    /// Its clock: nanoseconds divided by the weight.
+    virtual_time: u64,
+    jobs: VecDeque<T>,
+    running: usize,
+    /// Where its jobs read and write, once that is known.
+    disk: Option<DeviceId>,
+    /// Nobody hands in jobs any more.
+    is_closed: bool,
+}
+
+/// Jobs that wait, by share.
+#[derive(Debug)]
+pub(super) struct FairScheduler<T> {
+    queues: BTreeMap<ShareId, ShareQueue<T>>,
+    /// Those with jobs, by their clocks.
+    ready: BTreeSet<(u64, ShareId)>,
+    /// The clock of the share that was served last.
+    virtual_now: u64,
+    last_id: u64,
+    waiting: usize,
+    threads: usize,
+}
+
+impl<T> FairScheduler<T> {
+    pub(super) fn new(threads: usize) -> FairScheduler<T> {
+        FairScheduler {
+            queues: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            virtual_now: 0,
+            last_id: 0,
+            waiting: 0,
+            threads,
+        }
+    }
+
+    pub(super) fn add_share(&mut self, weight: usize) -> ShareId {
+        self.last_id += 1;
+        let id = ShareId(self.last_id);
+        let weight = u64::try_from(weight).unwrap_or(u64::MAX).max(1);
+        let (virtual_time, jobs) = (self.virtual_now, VecDeque::new());
+        self.queues.insert(id, ShareQueue { weight, virtual_time, jobs, running: 0, disk: None, is_closed: false });
+        id
+    }
+
+    /// Its jobs are for this disk.
+    pub(super) fn set_device(&mut self, id: ShareId, disk: DeviceId) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.disk = Some(disk);
+        }
+    }
+
+    /// Its last jobs are still run.
+    pub(super) fn close_share(&mut self, id: ShareId) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.is_closed = true;
+        }
+        self.remove_if_done(id);
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    pub(super) fn push(&mut self, id: ShareId, job: T) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if queue.jobs.is_empty() {
+            queue.virtual_time = queue.virtual_time.max(self.virtual_now);
+            self.ready.insert((queue.virtual_time, id));
+        }
+        queue.jobs.push_back(job);
+        self.waiting += 1;
+    }
+
+    /// The next job. Its share is charged a guess, and the truth by [`FairScheduler::finish_job`].
+    pub(super) fn pop(&mut self) -> Option<(ShareId, T)> {
+        let is_eligible =
+            |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.has_thread_quota(queue));
+        let (virtual_time, id) = self.ready.iter().find(is_eligible).copied()?;
+        let queue = self.queues.get_mut(&id)?;
+        let job = queue.jobs.pop_front()?;
+        self.waiting -= 1;
+        self.virtual_now = self.virtual_now.max(virtual_time);
+        queue.running += 1;
+        self.charge(id, ESTIMATED_JOB_NANOS);
+        Some((id, job))
+    }
+
+    /// Beside others no share may have all threads: a job cannot be interrupted, and theirs would wait for one to end. Nor may all shares of a
+    /// disk beside those of another one: it may hang. Of one or two threads none is set aside.
+    fn has_thread_quota(&self, queue: &ShareQueue<T>) -> bool {
+        let thread_limit = |is_competing: bool| self.threads - usize::from(is_competing && self.threads > 2);
+        let is_competing =
+            |other: &ShareQueue<T>| queue.disk.is_some() && other.disk.is_some() && other.disk != queue.disk;
+        let running_on_disk = self.queues.values().filter(|other| other.disk == queue.disk).map(|other| other.running);
+        queue.running < thread_limit(self.queues.len() > 1)
+            && running_on_disk.sum::<usize>() < thread_limit(self.queues.values().any(is_competing))
+    }
+
+    /// A job has run for so long.
+    pub(super) fn finish_job(&mut self, id: ShareId, nanos: u64) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.running -= 1;
+        }
+        self.charge(id, nanos.saturating_sub(ESTIMATED_JOB_NANOS));
+        self.remove_if_done(id);
+    }
+
+    fn charge(&mut self, id: ShareId, nanos: u64) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        self.ready.remove(&(queue.virtual_time, id));
+        queue.virtual_time = queue.virtual_time.saturating_add(nanos / queue.weight);
+        if !queue.jobs.is_empty() {
+            self.ready.insert((queue.virtual_time, id));
+        }
+    }
+
+    fn remove_if_done(&mut self, id: ShareId) {
+        let is_done = |queue: &ShareQueue<T>| queue.is_closed && queue.jobs.is_empty() && queue.running == 0;
+        if self.queues.get(&id).is_some_and(is_done) {
+            self.queues.remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const JOB_NANOS: u64 = 1_000_000;
+
+    /// Shares with these weights and so many jobs each, on one thread: how many jobs of each were among the first `ran`.
+    fn check(shares: &[(usize, usize)], ran: usize, expected: &[usize]) {
+        let mut scheduler = FairScheduler::new(1);
+        let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();
+        for (id, (_, jobs)) in ids.iter().zip(shares) {
+            for _ in 0..*jobs {
+                scheduler.push(*id, ());
+            }
+        }
+        let mut counts = vec![0; shares.len()];
+        for _ in 0..ran {
+            let (id, ()) = scheduler.pop().unwrap();
+            counts[ids.iter().position(|other| *other == id).unwrap()] += 1;
+            scheduler.finish_job(id, JOB_NANOS);
+        }
+        assert_eq!(counts, expected, "{shares:?}");
+    }
+
+    #[test]
+    fn threads_are_shared_by_weight() {
+        check(&[(1, 100), (1, 100)], 40, &[20, 20]);
+        check(&[(3, 100), (1, 100)], 40, &[30, 10]);
+        check(&[(1, 100), (2, 100), (5, 100)], 80, &[10, 20, 50]);
+        // What one does not want the others have.
+        check(&[(5, 2), (1, 100)], 40, &[2, 38]);
+    }
+
+    #[test]
+    fn idle_share_accumulates_no_credit() {
+        let mut scheduler = FairScheduler::new(1);
+        let (hog, quiet) = (scheduler.add_share(1), scheduler.add_share(1));
+        for number in 0..50 {
+            scheduler.push(hog, number);
+        }
+        for _ in 0..30 {
+            let (id, _) = scheduler.pop().unwrap();
+            scheduler.finish_job(id, JOB_NANOS);
+        }
+        scheduler.push(quiet, 100);
+        scheduler.push(quiet, 101);
+        let order: Vec<i32> = std::iter::from_fn(|| {
+            let (id, number) = scheduler.pop()?;
+            scheduler.finish_job(id, JOB_NANOS);
+            Some(number)
+        })
+        .take(5)
+        .collect();
+        assert_eq!(order, [100, 30, 101, 31, 32]);
+    }
+
+    #[test]
+    fn jobs_are_charged_by_run_time() {
+        let mut scheduler = FairScheduler::new(1);
+        let (long, short) = (scheduler.add_share(1), scheduler.add_share(1));
+        for _ in 0..100 {
+            scheduler.push(long, 10 * JOB_NANOS);
+            scheduler.push(short, JOB_NANOS);
+        }
+        let mut counts = [0, 0];
+        for _ in 0..44 {
+            let (id, nanos) = scheduler.pop().unwrap();
+            counts[usize::from(id == short)] += 1;
+            scheduler.finish_job(id, nanos);
+        }
+        assert_eq!(counts, [4, 40]);
+    }
+
+    #[test]
+    fn one_of_several_shares_cannot_use_all_threads() {
+        let mut scheduler = FairScheduler::new(3);
+        let hog = scheduler.add_share(1);
+        (0..10).for_each(|number| scheduler.push(hog, number));
+        let mut started = || std::iter::from_fn(|| scheduler.pop()).count();
+        assert_eq!(started(), 3);
+        let other = scheduler.add_share(1);
+        (0..3).for_each(|_| scheduler.finish_job(hog, 1));
+        let started = std::iter::from_fn(|| scheduler.pop()).count();
+        assert_eq!((started, scheduler.waiting()), (2, 5));
+        scheduler.push(other, 100);
+        assert_eq!(scheduler.pop(), Some((other, 100)));
+        scheduler.close_share(other);
+        assert_eq!(scheduler.queues.len(), 2, "its last job runs");
+        scheduler.finish_job(other, 1);
+        assert_eq!(scheduler.queues.len(), 1);
+        assert_eq!(scheduler.pop().map(|(id, _)| id), Some(hog), "the third thread is its again");
+    }
+
+    #[test]
+    fn hung_disk_leaves_a_thread_for_other_disks() {
+        let mut scheduler = FairScheduler::new(4);
+        let ids = [1, 1, 2].map(|disk| {
+            let id = scheduler.add_share(1);
+            scheduler.set_device(id, DeviceId(disk));
+            id
+        });
+        ids[..2].iter().for_each(|id| (0..5).for_each(|_| scheduler.push(*id, ())));
+        assert_eq!(std::iter::from_fn(|| scheduler.pop()).count(), 3);
+        scheduler.push(ids[2], ());
+        assert_eq!(scheduler.pop(), Some((ids[2], ())));
+    }
+}

@@ -1,0 +1,276 @@
+//! Tasks that ask before they run.
+//!
+//! ```text
+//! woken: counted as waiting ─> polled: may it run? ── yes ─> runs, its share is charged for the time
+//!                                ^                └ no ─> to the end of the queue ─┐
+//!                                └─────────────────────────────────────────────────┘
+//! ```
+//!
+//! Every task is known by its alarm, so a thread also knows whether it keeps a task that was woken and has not run ([`is_lifo_slot_occupied`]).
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Instant;
+
+use super::cpu_shares::CpuShare;
+
+/// A task that runs when it is its share's turn; one that is nobody's always runs.
+pub(super) struct FairTask<F> {
+    task: F,
+    schedule: ScheduleState,
+}
+
+impl<F> FairTask<F> {
+    pub(super) fn new(task: F, share: Option<Arc<CpuShare>>) -> FairTask<F> {
+        FairTask { task, schedule: ScheduleState::new(share) }
+    }
+}
+
+struct ScheduleState {
+    tracker: Arc<WakeTracker>,
+    /// The alarm, as the task knows it.
+    waker: Waker,
+    /// How many tasks its thread had run when it was put off.
+    deferred_at: Option<u64>,
+}
+
+thread_local! {
+    /// Tasks that this thread has run, of all shares.
+    static RAN: Cell<u64> = const { Cell::new(0) };
+    /// The alarm of the task that this thread has woken last, while that has not run; else 0.
+    static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
+    /// Tasks that have used up the runtime's budget here. It keeps them where no other thread finds them, until this one looks at the sockets.
+    static SPENT: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// It does so after 61 tasks at the latest, each of which may bring three more.
+const OUT_OF_BUDGET_MAX: usize = 256;
+
+/// Wakes those, for a thread that may not come back soon. Most have run since, and are woken in vain.
+pub(super) fn wake_out_of_budget_tasks() {
+    while let Some(task) = SPENT.with_borrow_mut(VecDeque::pop_front) {
+        task.wake();
+    }
+}
+
+fn poll_task<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> {
+    let polled = Pin::new(task).poll(&mut Context::from_waker(waker));
+    if polled.is_pending() && !tokio::task::coop::has_budget_remaining() {
+        SPENT.with_borrow_mut(|wakers| {
+            wakers.truncate(OUT_OF_BUDGET_MAX);
+            wakers.push_front(waker.clone());
+        });
+    }
+    polled
+}
+
+/// Whether this thread keeps a task for itself. The runtime puts the task that was woken last where no other thread finds it. A wrong yes is
+/// harmless: the task may have got to another thread since.
+pub(super) fn is_lifo_slot_occupied() -> bool {
+    LAST_WOKEN.get() != 0
+}
+
+/// The task that this thread kept is where others find it.
+pub(super) fn mark_lifo_slot_empty() {
+    LAST_WOKEN.set(0);
+}
+
+/// Counts a task among those that wait, from the first time it is woken until it runs.
+struct WakeTracker {
+    share: Option<Arc<CpuShare>>,
+    /// It is counted.
+    is_woken: AtomicBool,
+    /// The runtime's own waker, which stays the same while the task lives.
+    runtime_waker: OnceLock<Waker>,
+}
+
+impl ScheduleState {
+    /// A new task waits for its first turn.
+    fn new(share: Option<Arc<CpuShare>>) -> ScheduleState {
+        let tracker = Arc::new(WakeTracker { share, is_woken: AtomicBool::new(false), runtime_waker: OnceLock::new() });
+        tracker.mark_woken();
+        ScheduleState { waker: Arc::clone(&tracker).into(), tracker, deferred_at: None }
+    }
+}
+
+impl WakeTracker {
+    /// The task waits for its turn, if it did not before.
+    fn mark_woken(&self) {
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
+            LAST_WOKEN.set(self.address());
+            if let Some(share) = &self.share {
+                share.add_waiting();
+            }
+        }
+    }
+
+    /// The runtime has taken the task out of its queue.
+    fn on_dequeued(&self) {
+        if LAST_WOKEN.get() == self.address() {
+            LAST_WOKEN.set(0);
+        }
+    }
+
+    /// The task runs now; from here on it can be woken again.
+    fn on_poll(&self, task: &Waker) {
+        let _same = self.runtime_waker.get_or_init(|| task.clone());
+        self.stop_waiting(false);
+    }
+
+    fn stop_waiting(&self, stays_woken: bool) {
+        if self.is_woken.swap(stays_woken, Ordering::AcqRel)
+            && let Some(share) = &self.share
+        {
+            share.remove_waiting();
+        }
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+}
+
+impl Wake for WakeTracker {
+    fn wake(self: Arc<WakeTracker>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<WakeTracker>) {
+        self.mark_woken();
+        if let Some(task) = self.runtime_waker.get() {
+            task.wake_by_ref();
+        }
+    }
+}
+
+impl Drop for ScheduleState {
+    /// The alarm stays rung: who wakes a task that has ended counts nothing.
+    fn drop(&mut self) {
+        self.tracker.stop_waiting(true);
+    }
+}
+
+impl<F: Future + Unpin> Future for FairTask<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let FairTask { task, schedule: ScheduleState { tracker, waker, deferred_at } } = &mut *self;
+        tracker.on_dequeued();
+        let Some(share) = &tracker.share else {
+            tracker.on_poll(context.waker());
+            return poll_task(task, waker);
+        };
+        let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), RAN.get());
+        // When nothing else ran since it was put off, whoever waits is in the queue of another thread, and this one would stand still.
+        let deferral_was_useless = *deferred_at == Some(poll_count);
+        if started_at.is_some_and(|now| !deferral_was_useless && !share.may_run(now)) {
+            *deferred_at = Some(poll_count);
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        *deferred_at = None;
+        RAN.set(poll_count + 1);
+        tracker.on_poll(context.waker());
+        let polled = poll_task(task, waker);
+        if let Some(started_at) = started_at {
+            share.charge(monotonic_nanos().saturating_sub(started_at));
+        }
+        polled
+    }
+}
+
+/// Nanoseconds since the first question.
+#[expect(clippy::disallowed_methods, reason = "what tasks take, which the simulator does not ask")]
+pub(super) fn monotonic_nanos() -> u64 {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(ORIGIN.elapsed().as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU64;
+    use std::sync::mpsc;
+
+    use super::super::{TaskKind, Tasks};
+    use super::*;
+
+    /// Forty tasks run without end on one thread, and beside them four of a share with four times the weight.
+    #[tokio::test]
+    async fn busy_tasks_share_a_thread_by_weight() {
+        let (tasks, owner) = (Tasks::new(), Arc::from("test"));
+        let counts = [(1, 40), (4, 4)].map(|(weight, number)| {
+            let (share, count) = (tasks.with_cpu_share(weight), Arc::new(AtomicU64::new(0)));
+            for _ in 0..number {
+                let (tasks, count) = (share.clone(), Arc::clone(&count));
+                drop(share.spawn(TaskKind::Load, &owner, async move {
+                    while !tasks.is_cancelled() {
+                        std::hint::black_box((0..4_000_u64).fold(1, |sum, number| sum ^ std::hint::black_box(number)));
+                        count.fetch_add(1, Ordering::Relaxed);
+                        requeue().await;
+                    }
+                }));
+            }
+            count
+        });
+        let [light, heavy] = counts;
+        while heavy.load(Ordering::Relaxed) < 2_000 {
+            requeue().await;
+        }
+        let per_hundred = 100 * light.load(Ordering::Relaxed) / heavy.load(Ordering::Relaxed);
+        assert!((15..50).contains(&per_hundred), "{per_hundred}, not about 25");
+        tasks.cancel();
+        tasks.ended().await;
+    }
+
+    async fn requeue() {
+        let mut done = false;
+        std::future::poll_fn(|context| {
+            if std::mem::replace(&mut done, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Whoever waits for a disk hands a task on only then: handing one on wakes a second thread.
+    #[tokio::test]
+    async fn lifo_slot_occupancy_is_tracked() {
+        for tasks in [Tasks::new(), Tasks::new().with_cpu_share(1)] {
+            let (owner, (wake, woken)) = (Arc::from("test"), tokio::sync::oneshot::channel::<()>());
+            let task = tasks.spawn(TaskKind::Load, &owner, woken);
+            assert!(is_lifo_slot_occupied(), "it has just begun");
+            requeue().await;
+            assert!(!is_lifo_slot_occupied(), "it waits");
+            wake.send(()).unwrap();
+            assert!(is_lifo_slot_occupied(), "it was woken");
+            task.await.unwrap().unwrap().unwrap();
+            assert!(!is_lifo_slot_occupied(), "it has ended");
+        }
+    }
+
+    #[tokio::test]
+    async fn finished_task_is_not_counted_as_waiting() {
+        let (tasks, owner) = (Tasks::new().with_cpu_share(1), Arc::from("test"));
+        let (waker_sender, waker) = mpsc::channel();
+        let task = tasks.spawn(
+            TaskKind::Load,
+            &owner,
+            std::future::poll_fn(move |context| {
+                waker_sender.send(context.waker().clone()).unwrap();
+                Poll::Ready(())
+            }),
+        );
+        let share = tasks.share.clone().unwrap();
+        assert!(share.has_waiting(), "from its start");
+        task.await.unwrap().unwrap();
+        waker.recv().unwrap().wake();
+        assert!(!share.has_waiting(), "a waker that was left behind");
+    }
+}

@@ -1,0 +1,200 @@
+//! Protection against a hung disk.
+//!
+//! Appends run on the runtime's worker threads, because they normally take microseconds, which is less than a hop to
+//! the I/O pool. A spare worker (`reserve.rs`) checks ten times a second whether an append has hung. If one has, the
+//! spare worker starts running tasks, and further appends use `block_in_place`. A hung disk therefore stalls its own
+//! brokers, and the others for a fifth of a second at most, however many threads it blocks.
+//!
+//! Two simpler designs cost up to a quarter more CPU: `block_in_place` whenever half of the workers append, and a third
+//! active worker on two cores.
+//!
+//! [`flush_lifo_slot`] relies on how tokio's LIFO slot works. The tests of this file fail if an upgrade changes that.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::fair_task::{is_lifo_slot_occupied, mark_lifo_slot_empty, monotonic_nanos, wake_out_of_budget_tasks};
+
+/// How often the spare worker checks for a hung append.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// An append that takes longer may never come back.
+const HANG_THRESHOLD_NANOS: u64 = 50_000_000;
+/// Looks after which somebody should know: on a busy machine an append may just wait for a processor.
+const WARN_AFTER_CHECKS: usize = 20;
+
+/// Work under way that a disk may hold up.
+#[derive(Debug, Default)]
+pub(super) struct DiskWatchdog {
+    /// When each began.
+    start_times: Mutex<Vec<u64>>,
+    /// Some of it hangs, or nobody looks whether it does.
+    may_hang: AtomicBool,
+    /// There is a thread in reserve.
+    has_spare_worker: AtomicBool,
+}
+
+impl DiskWatchdog {
+    /// Runs `work` on this thread. Other threads may take all its tasks meanwhile; with `hands_on` one is woken even if there are none.
+    pub(super) fn run<T>(&self, always_wake_worker: bool, work: impl FnOnce() -> T) -> T {
+        let started_at = monotonic_nanos();
+        self.start_times().push(started_at);
+        let _guard = InFlightGuard { watchdog: self, started_at };
+        if self.may_hang.load(Ordering::Relaxed) {
+            return tokio::task::block_in_place(work);
+        }
+        if self.has_spare_worker.load(Ordering::Relaxed) {
+            wake_out_of_budget_tasks();
+            if always_wake_worker || is_lifo_slot_occupied() {
+                flush_lifo_slot();
+            }
+        }
+        work()
+    }
+
+    /// A thread is about to be kept in reserve.
+    pub(super) fn enable(&self) {
+        self.has_spare_worker.store(true, Ordering::Relaxed);
+        self.may_hang.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits while something hangs.
+    pub(super) async fn wait_until_recovered(&self) {
+        let mut checks = 0;
+        while self.is_any_overdue() {
+            checks += 1;
+            if checks == WARN_AFTER_CHECKS {
+                tracing::warn!(
+                    "a disk hangs: an append has not come back; a thread in reserve serves the others meanwhile"
+                );
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        if checks >= WARN_AFTER_CHECKS {
+            tracing::info!("no disk hangs any more");
+        }
+    }
+
+    /// Whether something hangs. If not, the caller has to look again soon, from a thread that runs no other task.
+    pub(super) fn check(&self) -> bool {
+        let hangs = self.is_any_overdue();
+        self.may_hang.store(hangs, Ordering::Relaxed);
+        hangs
+    }
+
+    fn is_any_overdue(&self) -> bool {
+        let now = monotonic_nanos();
+        self.start_times().iter().any(|started_at| now.saturating_sub(*started_at) > HANG_THRESHOLD_NANOS)
+    }
+
+    fn start_times(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.start_times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The runtime keeps the task that was woken last for the thread that woke it, where no other thread finds it; it may be one that all brokers
+/// share. An empty task takes its place, and the runtime wakes a second thread for the two.
+#[expect(clippy::disallowed_methods, reason = "it does nothing and is nobody's")]
+pub(super) fn flush_lifo_slot() {
+    drop(tokio::spawn(async {}));
+    mark_lifo_slot_empty();
+}
+
+/// Work that is under way until this is dropped, however it ends.
+struct InFlightGuard<'a> {
+    watchdog: &'a DiskWatchdog,
+    started_at: u64,
+}
+
+impl Drop for InFlightGuard<'_> {
+    fn drop(&mut self) {
+        let mut start_times = self.watchdog.start_times();
+        // Another one of the same nanosecond is as good.
+        if let Some(index) = start_times.iter().position(|started_at| *started_at == self.started_at) {
+            start_times.swap_remove(index);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Barrier, mpsc};
+
+    use super::super::{TaskKind, Tasks};
+    use super::*;
+
+    /// Never a measure of speed.
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+    async fn start_spare_worker(tasks: &Tasks) {
+        tasks.start_spare_worker();
+        while tasks.disk_watchdog.may_hang.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Three times as many disks hang as threads run tasks.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+    async fn hung_disks_do_not_block_other_tasks() {
+        const DISKS: usize = 6;
+        let (tasks, owner) = (Tasks::new(), Arc::from("test"));
+        start_spare_worker(&tasks).await;
+        let (hangs, hanging) = mpsc::channel();
+        let release = Arc::new(Barrier::new(DISKS + 1));
+        for _ in 0..DISKS {
+            let (own_tasks, hangs, release) = (tasks.clone(), hangs.clone(), Arc::clone(&release));
+            let append = move || {
+                hangs.send(()).unwrap();
+                release.wait();
+            };
+            drop(tasks.spawn(TaskKind::Load, &owner, async move { own_tasks.run_disk_io(append) }));
+        }
+        (0..DISKS).for_each(|_| hanging.recv().unwrap());
+        assert_eq!(tasks.spawn(TaskKind::Load, &owner, async { "runs" }).await.unwrap(), Ok("runs"));
+        release.wait();
+        tasks.cancel();
+        tasks.ended().await;
+        assert!(tasks.disk_watchdog.start_times().is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+    async fn task_in_the_lifo_slot_is_not_blocked_by_a_hung_disk() {
+        let (tasks, owner) = (Tasks::new(), Arc::from("test"));
+        start_spare_worker(&tasks).await;
+        for round in 0..20 {
+            let (wake, woken) = tokio::sync::oneshot::channel();
+            let (sender, receiver) = mpsc::channel();
+            drop(tasks.spawn(TaskKind::Load, &owner, async move {
+                sender.send("waits").unwrap();
+                woken.await.unwrap();
+                sender.send("runs").unwrap();
+            }));
+            assert_eq!(receiver.recv(), Ok("waits"));
+            let own_tasks = tasks.clone();
+            let hangs = tasks.spawn(TaskKind::Load, &owner, async move {
+                wake.send(()).unwrap();
+                let wait = || receiver.recv_timeout(TEST_TIMEOUT);
+                if round % 2 == 0 { own_tasks.run_disk_io(wait) } else { own_tasks.run_disk_io_at_low_load(wait) }
+            });
+            assert_eq!(hangs.await.unwrap(), Ok(Ok("runs")));
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn task_out_of_coop_budget_is_not_blocked_by_a_hung_disk() {
+        let (tasks, owner) = (Tasks::new(), Arc::from("test"));
+        start_spare_worker(&tasks).await;
+        let own_tasks = tasks.clone();
+        let busy = tasks.spawn(TaskKind::Load, &Arc::clone(&owner), async move {
+            let ((sender, receiver), disk) = (mpsc::channel(), own_tasks.clone());
+            let append = async move { disk.run_disk_io_at_low_load(move || receiver.recv_timeout(TEST_TIMEOUT)) };
+            let hangs = own_tasks.spawn(TaskKind::Load, &owner, append);
+            for _ in 0..1_000 {
+                tokio::task::coop::consume_budget().await;
+            }
+            sender.send("runs").unwrap();
+            hangs.await.unwrap().unwrap()
+        });
+        assert_eq!(busy.await.unwrap(), Ok(Ok("runs")));
+    }
+}

@@ -1,0 +1,59 @@
+//! The spare worker thread, which runs tasks only while a disk hangs (`disk.rs`).
+//!
+//! The runtime has one more worker than `serverWorkerThreads`. A watchdog task blocks that worker on purpose, so the
+//! runtime considers it busy and never wakes it. When an append hangs, the watchdog returns the thread to the runtime.
+//!
+//! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers
+//! ([`hand_over`]). Two things would hide a task from that hand-over, so server code uses neither: `yield_now`, and a
+//! future with its own waker that is not `unconstrained`.
+
+#![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::RecvTimeoutError;
+
+use super::fair_task::wake_out_of_budget_tasks;
+use super::hung_disk::{CHECK_INTERVAL, DiskWatchdog, flush_lifo_slot};
+
+/// How long the other workers may take to steal the tasks of the thread that is about to block.
+const HAND_OVER_MILLIS: usize = 10;
+
+/// Starts the watchdog on the caller's runtime.
+pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
+    // A runtime that shuts down drops its tasks and then joins its threads. Dropping this task disconnects the
+    // channel, which releases the blocked thread.
+    let (alive, shutdown) = crossbeam_channel::bounded::<Infallible>(0);
+    tokio::spawn(async move {
+        let _alive = alive;
+        std::future::pending::<()>().await;
+    });
+    watchdog.enable();
+    tokio::spawn(async move {
+        loop {
+            while !hand_over() {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            while !watchdog.check() {
+                if shutdown.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
+                    return;
+                }
+            }
+            watchdog.wait_until_recovered().await;
+        }
+    });
+}
+
+/// Returns whether other workers have stolen all tasks of this thread, so that the caller may block it. They steal the
+/// oldest task first, and the worker that is woken for that polls sockets and timers from then on.
+fn hand_over() -> bool {
+    wake_out_of_budget_tasks();
+    let last = tokio::spawn(async {});
+    flush_lifo_slot();
+    (0..HAND_OVER_MILLIS).any(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        last.is_finished()
+    })
+}

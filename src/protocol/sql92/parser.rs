@@ -1,0 +1,294 @@
+//! The grammar (Java: `SelectorParser.jj`), from what binds least to what binds most.
+//!
+//! ```text
+//! any          all (OR all)*
+//! all          equality (AND equality)*
+//! equality     comparison (= comparison | <> comparison | IS [NOT] NULL)*
+//! comparison   operand (< > <= >= operand | [NOT] (BETWEEN operand AND operand | IN (texts) | CONTAINS | STARTSWITH | ENDSWITH text))*
+//! operand      + operand | - operand | NOT operand | literal | property | ( any )
+//! ```
+
+use hashbrown::HashMap;
+
+use super::expression::{ComparisonOp, Expression, MatchPosition, PropertyIndex};
+use super::lexer::{Lexer, Token};
+use super::value::{self, Value};
+use super::{Filter, LENGTH_MAX, NESTING_MAX, SyntaxError};
+
+type ParseResult = Result<Expression, SyntaxError>;
+
+/// Parses the condition that a text begins with.
+pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
+    let lexer = Lexer::new(text);
+    if text.len() > LENGTH_MAX {
+        return Err(lexer.error(0, "an expression of more than 64 KiB"));
+    }
+    let mut parser = Parser { lexer, position: 0, token: Token::End, nesting: 0, names: HashMap::new() };
+    parser.advance()?;
+    let start = parser.position;
+    let expression = parser.or_expression()?;
+    let condition = parser.into_condition(start, expression)?;
+    let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
+    let mut scans = vec![0; parser.names.len()];
+    let fixed_cost = condition.cost(&mut scans);
+    Ok(Filter { condition, names: parser.names, scans, fixed_cost, ignored_from })
+}
+
+struct Parser<'t> {
+    lexer: Lexer<'t>,
+    /// The word that comes next, and where it stands.
+    token: Token<'t>,
+    position: usize,
+    nesting: usize,
+    names: HashMap<String, PropertyIndex>,
+}
+
+impl<'t> Parser<'t> {
+    /// Takes the next word.
+    fn advance(&mut self) -> Result<Token<'t>, SyntaxError> {
+        let (position, token) = self.lexer.next_token()?;
+        self.position = position;
+        Ok(std::mem::replace(&mut self.token, token))
+    }
+
+    /// Takes the next word if it is this one.
+    fn accept(&mut self, token: Token<'_>) -> Result<bool, SyntaxError> {
+        let is_next = self.token == token;
+        if is_next {
+            self.advance()?;
+        }
+        Ok(is_next)
+    }
+
+    fn expect(&mut self, token: Token<'_>, reason: &'static str) -> Result<(), SyntaxError> {
+        if self.accept(token)? { Ok(()) } else { Err(self.error(reason)) }
+    }
+
+    fn error(&self, reason: &'static str) -> SyntaxError {
+        self.lexer.error(self.position, reason)
+    }
+
+    /// Expressions are read and evaluated by functions that call themselves.
+    fn enter_nesting(&mut self) -> Result<(), SyntaxError> {
+        self.nesting += 1;
+        if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
+    }
+
+    /// Of several operators side by side each has the one before it as its operand: `a = b = c`.
+    fn count_chained_operator(&mut self, number: usize) -> Result<(), SyntaxError> {
+        if number < 2 { Ok(()) } else { self.enter_nesting() }
+    }
+
+    /// What stands at `place`, as something that may be true.
+    fn into_condition(&self, position: usize, expression: Expression) -> ParseResult {
+        match expression {
+            Expression::Property(property) => Ok(Expression::Condition(property)),
+            condition if condition.is_condition() => Ok(condition),
+            _ => Err(self.lexer.error(position, "a value where a condition is expected")),
+        }
+    }
+
+    fn or_expression(&mut self) -> ParseResult {
+        self.operator_chain(Token::Or, Parser::and_expression, Expression::Or)
+    }
+
+    fn and_expression(&mut self) -> ParseResult {
+        self.operator_chain(Token::And, Parser::equality, Expression::And)
+    }
+
+    fn operator_chain(
+        &mut self,
+        operator: Token<'_>,
+        parse_operand: fn(&mut Self) -> ParseResult,
+        join: fn(Vec<Expression>) -> Expression,
+    ) -> ParseResult {
+        let mut position = self.position;
+        let first = parse_operand(self)?;
+        if self.token != operator {
+            return Ok(first);
+        }
+        let mut conditions = vec![self.into_condition(position, first)?];
+        while self.accept(operator)? {
+            position = self.position;
+            let next = parse_operand(self)?;
+            conditions.push(self.into_condition(position, next)?);
+        }
+        Ok(join(conditions))
+    }
+
+    fn equality(&mut self) -> ParseResult {
+        let mut left = self.comparison()?;
+        for number in 0.. {
+            self.count_chained_operator(number)?;
+            let position = self.position;
+            left = match self.token {
+                Token::Equal | Token::NotEqual => {
+                    let is_equal = self.advance()? == Token::Equal;
+                    let right = self.comparison()?;
+                    let equal = self.build_equal(position, left, right)?;
+                    if is_equal { equal } else { Expression::Not(Box::new(equal)) }
+                }
+                Token::Is => {
+                    self.advance()?;
+                    let negated = self.accept(Token::Not)?;
+                    self.expect(Token::Null, "NULL or NOT NULL is expected after IS")?;
+                    let is_null = Expression::IsNull(Box::new(left));
+                    if negated { Expression::Not(Box::new(is_null)) } else { is_null }
+                }
+                _ => break,
+            };
+        }
+        Ok(left)
+    }
+
+    fn build_equal(&self, position: usize, left: Expression, right: Expression) -> ParseResult {
+        match (&left, &right) {
+            (Expression::Literal(None), _) | (_, Expression::Literal(None)) => {
+                Err(self.lexer.error(position, "nothing is equal to NULL: write IS NULL or IS NOT NULL"))
+            }
+            (Expression::Literal(Some(Value::Boolean(_))), Expression::Literal(Some(other)))
+                if !matches!(other, Value::Boolean(_)) =>
+            {
+                Err(self.lexer.error(position, "TRUE and FALSE cannot be compared with this"))
+            }
+            _ => Ok(Expression::Equal(Box::new([left, right]))),
+        }
+    }
+
+    fn comparison(&mut self) -> ParseResult {
+        let mut left = self.operand()?;
+        for number in 0.. {
+            self.count_chained_operator(number)?;
+            let position = self.position;
+            let op = match self.token {
+                Token::Less => ComparisonOp::Less,
+                Token::LessOrEqual => ComparisonOp::LessOrEqual,
+                Token::Greater => ComparisonOp::Greater,
+                Token::GreaterOrEqual => ComparisonOp::GreaterOrEqual,
+                Token::Not | Token::Between | Token::In | Token::Contains | Token::StartsWith | Token::EndsWith => {
+                    left = self.keyword_predicate(left)?;
+                    continue;
+                }
+                _ => break,
+            };
+            self.advance()?;
+            let right = self.operand()?;
+            self.check_numeric_operands(position, &[&left, &right])?;
+            left = Expression::Comparison(op, Box::new([left, right]));
+        }
+        Ok(left)
+    }
+
+    /// Only numbers and properties are less or greater than others.
+    fn check_numeric_operands(&self, position: usize, operands: &[&Expression]) -> Result<(), SyntaxError> {
+        let is_numeric = |operand: &&Expression| match operand {
+            Expression::Literal(value) => value.as_ref().is_some_and(Value::is_number),
+            other => !other.is_condition(),
+        };
+        let reason = "only numbers and properties are less or greater than others";
+        if operands.iter().all(is_numeric) { Ok(()) } else { Err(self.lexer.error(position, reason)) }
+    }
+
+    fn keyword_predicate(&mut self, left: Expression) -> ParseResult {
+        let negated = self.accept(Token::Not)?;
+        let position = self.position;
+        let match_position = match self.advance()? {
+            Token::Between => return self.between(position, left, negated),
+            Token::In => return self.in_list(position, left, negated),
+            Token::Contains => MatchPosition::Anywhere,
+            Token::StartsWith => MatchPosition::Start,
+            Token::EndsWith => MatchPosition::End,
+            _ => {
+                let reason = "BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH is expected after NOT";
+                return Err(self.lexer.error(position, reason));
+            }
+        };
+        Ok(Expression::Substring {
+            position: match_position,
+            operand: Box::new(left),
+            pattern: self.string_literal()?,
+            negated,
+        })
+    }
+
+    fn between(&mut self, position: usize, value: Expression, negated: bool) -> ParseResult {
+        let low = self.operand()?;
+        self.expect(Token::And, "AND is expected between the bounds of BETWEEN")?;
+        let high = self.operand()?;
+        self.check_numeric_operands(position, &[&value, &low, &high])?;
+        if let (false, Expression::Literal(Some(low)), Expression::Literal(Some(high))) = (negated, &low, &high)
+            && value::compare(high.borrowed(), low.borrowed()).is_ok_and(std::cmp::Ordering::is_lt)
+        {
+            return Err(self.lexer.error(position, "the first bound of BETWEEN is greater than the second"));
+        }
+        Ok(Expression::Between { operands: Box::new([value, low, high]), negated })
+    }
+
+    fn in_list(&mut self, position: usize, left: Expression, negated: bool) -> ParseResult {
+        self.expect(Token::LeftParen, "( is expected after IN")?;
+        let mut texts = vec![self.string_literal()?];
+        while self.accept(Token::Comma)? {
+            texts.push(self.string_literal()?);
+        }
+        self.expect(Token::RightParen, "a comma or ) is expected")?;
+        texts.sort();
+        texts.dedup();
+        match left {
+            Expression::Property(property) => Ok(Expression::In { property, texts, negated }),
+            _ => Err(self.lexer.error(position, "a property is expected before IN")),
+        }
+    }
+
+    fn string_literal(&mut self) -> Result<String, SyntaxError> {
+        let Token::Text(text) = self.token else { return Err(self.error("a text in single quotes is expected")) };
+        self.advance()?;
+        Ok(text.replace("''", "'"))
+    }
+
+    fn operand(&mut self) -> ParseResult {
+        let position = self.position;
+        self.enter_nesting()?;
+        let operand = match self.advance()? {
+            Token::Plus => self.operand()?,
+            Token::Minus => Expression::Negative(Box::new(self.operand()?)),
+            Token::Not => {
+                let inner = self.position;
+                let operand = self.operand()?;
+                Expression::Not(Box::new(self.into_condition(inner, operand)?))
+            }
+            Token::LeftParen => {
+                let inner = self.or_expression()?;
+                self.expect(Token::RightParen, ") is expected")?;
+                inner
+            }
+            Token::Identifier(name) => {
+                let next = self.names.len();
+                Expression::Property(*self.names.entry_ref(name).or_insert(next))
+            }
+            literal => Expression::Literal(self.literal(position, literal)?),
+        };
+        self.nesting -= 1;
+        Ok(operand)
+    }
+
+    fn literal(&self, position: usize, token: Token<'_>) -> Result<Option<Value<String>>, SyntaxError> {
+        let error = |reason| Err(self.lexer.error(position, reason));
+        Ok(Some(match token {
+            Token::Null => return Ok(None),
+            Token::True => Value::Boolean(true),
+            Token::False => Value::Boolean(false),
+            Token::Text(text) => Value::Text(text.replace("''", "'")),
+            Token::Integer(digits) => match (digits.parse(), digits.parse()) {
+                (Ok(number), _) => Value::Int(number),
+                (_, Ok(number)) => Value::Long(number),
+                _ => return error("a number greater than 9223372036854775807"),
+            },
+            Token::Float(digits) => match value::parse_double(digits) {
+                Ok(number) if number > 0.0 && number.is_finite() => Value::Double(number),
+                Ok(number) if number.is_finite() => return error("a fraction that is 0 or too close to it: write 0"),
+                _ => return error("a number that is too large"),
+            },
+            _ => return error("a property, a literal or ( is expected"),
+        }))
+    }
+}

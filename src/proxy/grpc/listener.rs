@@ -1,0 +1,190 @@
+//! The port of gRPC, and the life of one connection.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::task::coop::unconstrained;
+use tokio::time::{sleep, timeout};
+
+use super::buffered_socket::BufferedSocket;
+use super::methods;
+use super::wake_coalescing::coalesce_wakes;
+use crate::env::{AcceptedConnection, Acceptor, TaskKind};
+use crate::protocol::ids::millis;
+use crate::proxy::Shared;
+use crate::proxy::budget::Account;
+use crate::remoting;
+
+/// How long a connection may take to begin with HTTP/2.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long one that was told to go away may take to finish its calls.
+const GOAWAY_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+/// Bytes that a client may send ahead, on a stream and on its connection.
+const WINDOW_BYTES: u32 = 1 << 20;
+
+/// Bytes of the headers of a call.
+const HEADER_BYTES_MAX: u32 = 16 * 1024;
+
+/// What the calls of one connection share.
+pub(in crate::proxy) struct Peer {
+    pub shared: Arc<Shared>,
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+    pub requests: Arc<Account>,
+    pub responses: Arc<Account>,
+    /// Fewer than it may have streams, so that an ack always finds one.
+    pub long_polls: Semaphore,
+    /// In milliseconds of the steady clock.
+    last_call: AtomicI64,
+}
+
+impl Peer {
+    /// When its latest call began.
+    pub fn last_call(&self) -> Duration {
+        Duration::from_millis(self.last_call.load(Relaxed).unsigned_abs())
+    }
+
+    /// Notes that a call begins, and returns the time.
+    pub(super) fn begin_call(&self) -> Duration {
+        let now = self.shared.monotonic_now();
+        self.last_call.store(millis(now), Relaxed);
+        now
+    }
+}
+
+/// Accepts until the Proxy stops.
+pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
+    let mut acceptor = Acceptor::new(listener, &shared.owner, shared.transport.connection_limit());
+    loop {
+        let arrived = tokio::select! {
+            () = shared.env.tasks.cancelled() => return,
+            arrived = acceptor.next() => arrived,
+        };
+        if let Ok(AcceptedConnection { stream, permit }) = arrived {
+            let task_shared = Arc::clone(&shared);
+            shared.spawn(TaskKind::Connection, async move {
+                let negotiated = tokio::select! {
+                    () = task_shared.env.tasks.cancelled() => None,
+                    greeted = remoting::handshake(stream, &task_shared.tls, &task_shared.transport) => greeted,
+                };
+                if let Some(stream) = negotiated {
+                    spawn_connection(&task_shared, AcceptedConnection { stream, permit });
+                }
+            });
+        }
+    }
+}
+
+/// Serves a connection on which HTTP/2 comes next, in a task of its own.
+pub(in crate::proxy) fn spawn_connection(shared: &Arc<Shared>, arrival: AcceptedConnection) {
+    shared.spawn(TaskKind::Connection, serve(Arc::clone(shared), arrival));
+}
+
+/// Serves one connection until it and its calls have ended.
+async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: AcceptedConnection) {
+    let calls = shared.options.calls_per_connection;
+    let peer = Arc::new(Peer {
+        remote: stream.remote(),
+        local: stream.local().unwrap_or(shared.grpc_address),
+        requests: shared.request_bytes.account(),
+        responses: shared.response_bytes.account(),
+        long_polls: Semaphore::new(calls as usize / 2),
+        last_call: AtomicI64::new(0),
+        shared: Arc::clone(&shared),
+    });
+    let socket = BufferedSocket::new(stream);
+    let Some(mut connection) = Box::pin(handshake(&shared, socket.clone())).await else { return };
+    shared.metrics.connections.fetch_add(1, Relaxed);
+    let mut calls = Calls::new();
+    match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &socket, &mut connection, &mut calls)))).await {
+        Ok(Ok(())) => {}
+        failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
+    }
+    shared.metrics.connections.fetch_sub(1, Relaxed);
+    drop((connection, socket, permit));
+    // They may have messages to give back.
+    while calls.next().await.is_some() {}
+}
+
+type Calls = FuturesUnordered<BoxFuture<'static, ()>>;
+type Connection = h2::server::Connection<BufferedSocket, Bytes>;
+
+async fn handshake(shared: &Shared, socket: BufferedSocket) -> Option<Box<Connection>> {
+    let handshake = h2::server::Builder::new()
+        .max_concurrent_streams(shared.options.calls_per_connection)
+        // After a stall all of them may have been given up before one was looked at; by default 20 of those end the connection.
+        .max_pending_accept_reset_streams(shared.options.calls_per_connection as usize)
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        // Each call has a new id and date, which would fill the table and keep 10 KiB of an idle connection.
+        .header_table_size(0)
+        .handshake(socket);
+    tokio::select! {
+        () = shared.env.tasks.cancelled() => None,
+        done = timeout(HANDSHAKE_TIMEOUT, handshake) => done.ok()?.ok().map(Box::new),
+    }
+}
+
+async fn accept_calls(
+    peer: &Arc<Peer>,
+    socket: &BufferedSocket,
+    connection: &mut Connection,
+    calls: &mut Calls,
+) -> Result<(), h2::Error> {
+    let options = &peer.shared.options;
+    // A group of its own, so that connections do not meet at one lock whenever they wake.
+    let tasks = peer.shared.env.tasks.child();
+    let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
+    let mut pings = connection.ping_pong();
+    let (mut was_used, mut is_closing) = (false, false);
+    loop {
+        tokio::select! {
+            // Calls first, so that all their responses go out in one write.
+            biased;
+            Some(()) = calls.next() => continue,
+            accepted = connection.accept() => {
+                let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
+                let head = socket.take_metadata(respond.stream_id());
+                was_used = true;
+                // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
+                match calls.len() / 2 < options.calls_per_connection as usize {
+                    // The socket's budget bounds them. One that the runtime put off could stay with a thread that blocks (env/tasks/fair_task.rs).
+                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, head, request, respond)))),
+                    false => respond.send_reset(h2::Reason::REFUSED_STREAM),
+                }
+                continue;
+            }
+            () = &mut shutdown, if !is_closing => {}
+            () = &mut timer => {
+                if is_closing {
+                    return Ok(());
+                }
+                if std::mem::take(&mut was_used) || !calls.is_empty() && pings.as_mut().is_some_and(try_ping) {
+                    timer.set(sleep(options.connection_idle));
+                    continue;
+                }
+            }
+        }
+        is_closing = true;
+        connection.graceful_shutdown();
+        timer.set(sleep(GOAWAY_GRACE_PERIOD));
+    }
+}
+
+/// Whether the last ping was answered: only then another one can be sent.
+fn try_ping(pings: &mut h2::PingPong) -> bool {
+    drop(pings.poll_pong(&mut Context::from_waker(Waker::noop())));
+    pings.send_ping(h2::Ping::opaque()).is_ok()
+}

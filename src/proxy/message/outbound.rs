@@ -1,0 +1,115 @@
+//! From a broker's record to what a client gets.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use bytes::Bytes;
+
+use super::{TypeDetector, is_reserved};
+use crate::protocol::codes::language;
+use crate::protocol::ids::Millis;
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::RecordView;
+use crate::protocol::sys_flag;
+use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, Resource, SystemProperties};
+
+/// A body that is longer than this when inflated is handed on as it is stored.
+const INFLATED_BYTES_MAX: u64 = 16 << 20;
+
+/// The message of `record`, which lies in `answer`, without a receipt, for a client in that language.
+pub(in crate::proxy) fn to_grpc_message(
+    record: &RecordView<'_>,
+    response_body: &Bytes,
+    topic: Resource,
+    language: u8,
+) -> Message {
+    let (body, encoding) = decode_body(record, response_body);
+    let mut system = SystemProperties {
+        body_digest: Some(digest(&body, language)),
+        body_encoding: encoding.into(),
+        born_timestamp: Some(record.born_timestamp.into()),
+        store_timestamp: Some(record.store_timestamp.into()),
+        store_host: record.store_host.to_string(),
+        queue_id: record.queue_id.0,
+        queue_offset: Some(record.queue_offset.0),
+        delivery_attempt: Some(record.reconsume_times.saturating_add(1)),
+        ..SystemProperties::default()
+    };
+    let mut user_properties = BTreeMap::new();
+    let mut type_detector = TypeDetector::default();
+    for (name, value) in properties::iter(&record.properties_text()) {
+        type_detector.observe(name, value);
+        apply_system_property(&mut system, name, value);
+        if !is_reserved(name) {
+            user_properties.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    system.message_type = type_detector.message_type().into();
+    if system.message_id.is_empty() {
+        system.message_id = record.message_id();
+    }
+    if system.born_host.is_empty() {
+        system.born_host = record.born_host.ip().to_string();
+    }
+    Message { topic: Some(topic), user_properties, system_properties: Some(system), body }
+}
+
+/// The id that the producer gave a message, or else its place.
+pub(in crate::proxy) fn message_id(record: &RecordView<'_>) -> String {
+    record.property(key::UNIQ_KEY).map_or_else(|| record.message_id(), str::to_owned)
+}
+
+/// A CRC costs both ends far less, but each language writes it in its own way, and some clients drop what does not match.
+fn digest(body: &[u8], language: u8) -> Digest {
+    let (kind, checksum) = match language {
+        language::JAVA | language::GO => (DigestType::Crc32, format!("{:X}", crc32fast::hash(body))),
+        _ => (DigestType::Md5, format!("{:032X}", u128::from_be_bytes(md5::compute(body).0))),
+    };
+    Digest { r#type: kind.into(), checksum }
+}
+
+fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str) {
+    let text = || value.to_owned();
+    match name {
+        key::UNIQ_KEY => system.message_id = text(),
+        key::TAGS => system.tag = Some(text()),
+        key::KEYS => system.keys = value.split_terminator(key::KEY_SEPARATOR).map(str::to_owned).collect(),
+        key::BORN_HOST => system.born_host = text(),
+        key::SHARDING_KEY => system.message_group = Some(text()),
+        key::LITE_TOPIC => system.lite_topic = Some(text()),
+        key::TRACE_CONTEXT => system.trace_context = Some(text()),
+        key::PRIORITY => system.priority = value.parse().ok(),
+        key::TIMER_DELIVER_MS => system.delivery_timestamp = value.parse().ok().map(|time| Millis(time).into()),
+        key::DLQ_ORIGIN_TOPIC => system.dead_letter_queue.get_or_insert_with(DeadLetterQueue::default).topic = text(),
+        key::DLQ_ORIGIN_MESSAGE_ID => {
+            system.dead_letter_queue.get_or_insert_with(DeadLetterQueue::default).message_id = text()
+        }
+        _ => {}
+    }
+}
+
+/// Remoting producers deflate long bodies with zlib, which gRPC has no word for and not all of its clients recognize.
+fn decode_body(record: &RecordView<'_>, response_body: &Bytes) -> (Bytes, Encoding) {
+    if record.sys_flag & sys_flag::COMPRESSED == 0 {
+        return (response_body.slice_ref(record.body), Encoding::Identity);
+    }
+    let mut inflated = Vec::new();
+    let mut zlib = flate2::bufread::ZlibDecoder::new(record.body).take(INFLATED_BYTES_MAX);
+    match zlib.read_to_end(&mut inflated) {
+        Ok(_) if zlib.limit() > 0 => (inflated.into(), Encoding::Identity),
+        _ => (response_body.slice_ref(record.body), Encoding::Gzip),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crc_digest_has_the_format_of_the_java_client() {
+        let crc = |checksum: &str| Digest { r#type: DigestType::Crc32.into(), checksum: checksum.to_owned() };
+        assert_eq!(digest(b"a", language::JAVA), crc("E8B7BE43"));
+        assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "without zeros in front");
+        assert_eq!(digest(b"c", language::CPP).r#type(), DigestType::Md5);
+    }
+}

@@ -1,0 +1,191 @@
+//! The settings of topics and groups, as their brokers have them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::api::MessageType;
+use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, command_with_body, decode_body};
+use super::cache::Cache;
+use super::routes::{Master, Route};
+use super::{Error, Shared};
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData};
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::client::UnregisterClientRequest;
+use crate::protocol::headers::group_admin::GroupRequest;
+use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest};
+use crate::protocol::sys_flag::perm;
+use crate::protocol::topic_name::AUTO_CREATE;
+
+/// Queues on each broker of a topic that the Proxy creates, as of one that a remoting producer does.
+pub(super) const NEW_TOPIC_QUEUES: i32 = 4;
+
+/// How often and at which pauses the NameServer is asked whether it has heard of a new topic.
+const NEW_TOPIC_ROUTE_POLLS: (usize, Duration) = (200, Duration::from_millis(50));
+
+/// Java's default of `lite.sub.client.quota`.
+const DEFAULT_LITE_QUOTA: i32 = 2_000;
+
+/// What brokers have said.
+#[derive(Default)]
+pub(super) struct MetadataCache {
+    message_types: Cache<&'static [MessageType]>,
+    groups: Cache<Arc<Group>>,
+}
+
+/// A consumer group.
+pub(super) struct Group(pub(super) SubscriptionGroupConfig);
+
+impl Group {
+    /// Deliveries of a message before it is a dead letter.
+    pub(super) fn max_attempts(&self) -> i32 {
+        self.0.retry_max_times.saturating_add(1).max(1)
+    }
+
+    /// For how long a push consumer may keep a message that nobody renews.
+    pub(super) fn consume_timeout_millis(&self) -> i64 {
+        i64::from(self.0.consume_timeout_minute.max(1)) * 60_000
+    }
+
+    /// The topic whose lite topics the group consumes, if it is such a group.
+    pub(super) fn lite_parent(&self) -> Option<&str> {
+        self.0.attributes.get("lite.bind.topic").map(String::as_str).filter(|topic| !topic.is_empty())
+    }
+
+    /// Lite topics that one client may subscribe to.
+    pub(super) fn lite_quota(&self) -> i32 {
+        let quota = self.0.attributes.get("lite.sub.client.quota");
+        quota.map_or(DEFAULT_LITE_QUOTA, |quota| quota.parse().ok().filter(|quota| *quota >= 0).unwrap_or(i32::MAX))
+    }
+}
+
+/// The types of messages that a topic takes, as known for less than `age`.
+pub(super) async fn message_types(
+    shared: &Shared,
+    topic: &str,
+    route: &Route,
+    max_age: Duration,
+) -> Result<&'static [MessageType], Error> {
+    shared
+        .metadata
+        .message_types
+        .get(topic, shared.monotonic_now(), max_age, || Box::pin(load_message_types(shared, topic, route)))
+        .await
+}
+
+/// A group, as known for less than `age`; the brokers of `route` are asked, or all.
+pub(super) async fn group(
+    shared: &Shared,
+    name: &str,
+    route: Option<&Route>,
+    max_age: Duration,
+) -> Result<Arc<Group>, Error> {
+    shared
+        .metadata
+        .groups
+        .get(name, shared.monotonic_now(), max_age, || Box::pin(load_group(shared, name, route)))
+        .await
+}
+
+/// Creates a topic on the brokers that let producers do so.
+pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Route>, Error> {
+    let missing = || Error::NoRoute(topic.to_owned());
+    let header = CreateTopicRequest {
+        topic,
+        default_topic: Some(AUTO_CREATE),
+        read_queue_nums: NEW_TOPIC_QUEUES,
+        write_queue_nums: NEW_TOPIC_QUEUES,
+        perm: perm::READ | perm::WRITE,
+        topic_filter_type: "SINGLE_TAG",
+        ..CreateTopicRequest::default()
+    };
+    for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| missing())?.masters() {
+        // A NameServer that has just started knows less than the broker, whose settings must stay.
+        if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
+            shared.brokers.request(&master, topic_config_request(topic)).await
+        {
+            shared
+                .brokers
+                .request(&master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext)))
+                .await?;
+        }
+    }
+    let (polls, pause) = NEW_TOPIC_ROUTE_POLLS;
+    for _ in 0..polls {
+        tokio::time::sleep(pause).await;
+        if let Ok(route) = shared.routes.topic(topic).await {
+            return Ok(route);
+        }
+    }
+    Err(missing())
+}
+
+pub(super) fn topic_config_request(topic: &str) -> Command {
+    command(request::GET_TOPIC_CONFIG, |ext| TopicConfigRequest { topic, logical: None }.encode(ext))
+}
+
+async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
+    use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
+    let config: TopicConfig = decode_body(request_any(shared, &route.masters(), &topic_config_request(topic)).await?)?;
+    Ok(match config.attributes.get("message.type").map(String::as_str) {
+        Some("FIFO") => &[Fifo],
+        Some("DELAY") => &[Delay],
+        Some("TRANSACTION") => &[Transaction],
+        Some("PRIORITY") => &[Priority],
+        Some("LITE") => &[Lite],
+        Some("MIXED") => &[Normal, Fifo, Delay, Transaction],
+        // Also for UNSPECIFIED, on which clients throw.
+        _ => &[Normal],
+    })
+}
+
+async fn load_group(shared: &Shared, name: &str, route: Option<&Route>) -> Result<Arc<Group>, Error> {
+    let masters = match route {
+        Some(route) => route.masters(),
+        None => shared.routes.masters(&shared.options.cluster).await?,
+    };
+    let request = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| GroupRequest { group: name }.encode(ext));
+    let is_unknown =
+        |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
+    let mut response = request_any(shared, &masters, &request).await;
+    if is_unknown(&response) {
+        trigger_group_creation(shared, &masters, name).await?;
+        response = request_any(shared, &masters, &request).await;
+    }
+    if is_unknown(&response) {
+        return Err(Error::NoGroup(name.to_owned()));
+    }
+    Ok(Arc::new(Group(decode_body(response?)?)))
+}
+
+/// Joins a group and leaves it: a broker with `autoCreateSubscriptionGroup` has it then. Java's create it when they are asked for it.
+async fn trigger_group_creation(shared: &Shared, masters: &[Master], group: &str) -> Result<(), Error> {
+    let member =
+        ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
+    let heartbeat = HeartbeatData {
+        client_id: shared.owner.to_string(),
+        consumer_data_set: vec![member],
+        ..HeartbeatData::default()
+    };
+    request_any(shared, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
+    let unregister =
+        UnregisterClientRequest { client_id: &shared.owner, producer_group: None, consumer_group: Some(group) };
+    request_any(shared, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext))).await.map(drop)
+}
+
+/// The first success, else a broker's refusal, else why there is none.
+async fn request_any(shared: &Shared, masters: &[Master], request: &Command) -> Result<Command, Error> {
+    let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
+    let mut failure = Error::Unreachable("the NameServers know no master to ask".to_owned());
+    for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
+        let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
+        match shared.brokers.request_with_timeout(master, request.clone(), timeout).await {
+            Ok(response) => return Ok(response),
+            Err(_) if matches!(failure, Error::Broker { .. }) => {}
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}

@@ -1,0 +1,88 @@
+//! What a consumer says of a message: AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue.
+
+use std::time::Duration;
+
+use super::{BATCH_MAX, invisible_millis, overall_status, required_group, required_topic, with_code_prefix};
+use crate::proxy::api::{self, Code};
+use crate::proxy::error::require;
+use crate::proxy::grpc::Caller;
+use crate::proxy::receipts::{Delivery, Receipt, VisibilityChange};
+use crate::proxy::routes::CACHE_MAX_AGE;
+use crate::proxy::{Error, metadata};
+
+pub(in crate::proxy) async fn acknowledge(
+    caller: &Caller,
+    request: &api::AckMessageRequest,
+) -> Result<api::AckMessageResponse, Error> {
+    let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
+    require!(!request.entries.is_empty(), BadRequest, "ack message result is empty; the request has no entry");
+    require!(request.entries.len() <= BATCH_MAX, BadRequest, "an ack has at most {BATCH_MAX} entries");
+    let mut entries = Vec::with_capacity(request.entries.len());
+    for entry in &request.entries {
+        let ack = async {
+            let delivery = take_delivery(caller, topic, group, &entry.receipt_handle, entry.lite_topic()).await?;
+            delivery.receipt.check_not_expired(shared.wall_now())?;
+            delivery.acknowledge(shared).await
+        };
+        entries.push(api::AckMessageResultEntry {
+            status: Some(ack.await.map_or_else(|error| error.status(), |()| Code::Ok.into())),
+            message_id: entry.message_id.clone(),
+            receipt_handle: entry.receipt_handle.clone(),
+        });
+    }
+    let status = overall_status(entries.iter().flat_map(|entry| &entry.status)).map(with_code_prefix);
+    Ok(api::AckMessageResponse { status, entries })
+}
+
+pub(in crate::proxy) async fn change_invisible(
+    caller: &Caller,
+    request: &api::ChangeInvisibleDurationRequest,
+) -> Result<api::ChangeInvisibleDurationResponse, Error> {
+    let changed = async {
+        let (shared, topic, group) =
+            (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
+        let millis = invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
+        let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
+        delivery.receipt.check_not_expired(shared.wall_now())?;
+        delivery
+            .change_visibility(shared, VisibilityChange { millis, suspend: request.suspend(), is_by_proxy: false })
+            .await
+    };
+    // Clients go on with the receipt of the response, whatever its status.
+    let (status, receipt_handle) = match changed.await {
+        Ok(receipt) => (None, receipt.to_string()),
+        Err(error) => (Some(error.status()), request.receipt_handle.clone()),
+    };
+    Ok(api::ChangeInvisibleDurationResponse { status, receipt_handle })
+}
+
+pub(in crate::proxy) async fn dead_letter(
+    caller: &Caller,
+    request: &api::ForwardMessageToDeadLetterQueueRequest,
+) -> Result<api::ForwardMessageToDeadLetterQueueResponse, Error> {
+    let (topic, group) = (required_topic(&request.topic)?, required_group(&request.group)?);
+    let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
+    delivery.dead_letter(caller.shared(), &request.message_id).await?;
+    Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
+}
+
+/// The delivery that a receipt names. Its consumer is done with it, so it is renewed no more.
+async fn take_delivery<'a>(
+    caller: &Caller,
+    topic: &'a str,
+    group: &'a str,
+    receipt: &'a str,
+    lite_topic: &'a str,
+) -> Result<Delivery<'a>, Error> {
+    let (shared, receipt) = (caller.shared(), Receipt::parse(receipt)?);
+    // An ordinary group may consume a parent topic as a whole, and its clients name the lite topic all the same.
+    let is_lite = !lite_topic.is_empty() && {
+        let route = shared.routes.topic(topic).await?;
+        metadata::group(shared, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()
+    };
+    let delivery = Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt };
+    if let Some(session) = shared.sessions.find(caller.id()?) {
+        session.release(&delivery);
+    }
+    Ok(delivery)
+}

@@ -1,0 +1,55 @@
+//! The records in a broker's answer to a pop, each with its handle. Pure.
+
+use crate::protocol::command::ExtFields;
+use crate::protocol::headers::lite::PopLiteResponse;
+use crate::protocol::headers::pop::PopResponse;
+use crate::protocol::ids::QueueOffset;
+use crate::protocol::pop::{Handle, Receipts};
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, RecordView, records};
+use crate::proxy::Error;
+
+/// A record, with the count of deliveries and the offset that its consumer is to see, and its handle.
+pub(super) type PoppedMessage<'a> = (RecordView<'a>, Handle<'a>);
+
+pub(super) fn decode_pop<'a>(
+    header: &ExtFields,
+    body: &'a [u8],
+    broker: &'a str,
+) -> Result<Vec<PoppedMessage<'a>>, Error> {
+    let header = PopResponse::decode(header).map_err(Error::malformed_response)?;
+    let receipts = Receipts::read(&header, broker).map_err(Error::malformed_response)?;
+    let popped = records(body, BodyCrc::Trust).map(|record| {
+        let mut record = record.map_err(Error::malformed_response)?;
+        // A retry brings its handle. One of an earlier pop is there when a consumer has sent a message on with all its properties.
+        let stored_handle = record.property(key::POP_CK).and_then(|text| Handle::parse(text).ok());
+        let derived_handle = || receipts.handle(record.topic, record.queue_id, record.queue_offset);
+        let handle =
+            stored_handle.filter(|handle| handle.pop_time == header.pop_time).or_else(derived_handle).or(stored_handle);
+        let handle = handle.ok_or_else(|| Error::malformed_response("startOffsetInfo lacks the queue of a message"))?;
+        record.reconsume_times = record.reconsume_times.max(receipts.order_count(&handle));
+        Ok((record, handle))
+    });
+    popped.collect()
+}
+
+pub(super) fn decode_lite_pop<'a>(
+    header: &ExtFields,
+    body: &'a [u8],
+    broker: &'a str,
+) -> Result<Vec<PoppedMessage<'a>>, Error> {
+    let PopLiteResponse { pop_time, invisible_time, revive_qid, order_count_info } =
+        PopLiteResponse::decode(header).map_err(Error::malformed_response)?;
+    let common =
+        Handle { pop_time, invisible_time, revive_queue: revive_qid, broker_name: broker, ..Handle::default() };
+    let mut counts = order_count_info.unwrap_or_default().split(';');
+    let popped = records(body, BodyCrc::Trust).map(|record| {
+        let record = record.map_err(Error::malformed_response)?;
+        let offset = record.property(key::INNER_MULTI_QUEUE_OFFSET).and_then(|offset| offset.parse().ok());
+        let offset =
+            QueueOffset(offset.ok_or_else(|| Error::malformed_response("a message has no offset in its lite topic"))?);
+        let reconsume_times = counts.next().and_then(|entry| entry.rsplit(' ').next()?.parse().ok()).unwrap_or(0);
+        Ok((RecordView { queue_offset: offset, reconsume_times, ..record }, Handle { offset, ..common }))
+    });
+    popped.collect()
+}

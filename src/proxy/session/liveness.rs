@@ -1,0 +1,82 @@
+//! Whether a consumer that has stopped calling this Proxy is dead, or calls another one. Pure.
+//!
+//! A Proxy registers a consumer at its brokers only while it hears from it. So a Proxy that has withdrawn its own
+//! registration learns from the brokers' list of consumers whether any other Proxy still hears from the consumer.
+
+use std::time::Duration;
+
+/// The state of a silent consumer that still holds messages.
+pub(super) struct LivenessCheck {
+    /// The silence after which a consumer counts as absent. The other times are fractions of it.
+    silence_timeout: Duration,
+    /// None while the brokers are being asked.
+    next_check: Option<Duration>,
+    /// A negative answer before this time is not final: a new master knows the consumer only after a few seconds.
+    trusted_until: Duration,
+    is_dead: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum LivenessStep {
+    Wait,
+    QueryBrokers,
+    ReleaseMessages,
+}
+
+impl LivenessCheck {
+    /// The first check leaves the brokers time to notice that this Proxy has withdrawn its registration.
+    pub(super) fn new(now: Duration, silence_timeout: Duration) -> LivenessCheck {
+        LivenessCheck {
+            silence_timeout,
+            next_check: Some(now + silence_timeout / 32),
+            trusted_until: now,
+            is_dead: false,
+        }
+    }
+
+    pub(super) fn step(&mut self, now: Duration) -> LivenessStep {
+        if self.is_dead {
+            return LivenessStep::ReleaseMessages;
+        }
+        self.next_check.take_if(|due| *due <= now).map_or(LivenessStep::Wait, |_| LivenessStep::QueryBrokers)
+    }
+
+    /// The brokers were asked; `may_be_alive` if one lists the consumer or none has answered.
+    pub(super) fn on_check_result(&mut self, may_be_alive: bool, now: Duration) {
+        if may_be_alive {
+            self.trusted_until = now + self.silence_timeout / 2;
+        }
+        self.is_dead = now >= self.trusted_until && !may_be_alive;
+        self.next_check = Some(now + self.silence_timeout / 8);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The second at which the messages are given back, if the brokers list the consumer at these seconds.
+    fn released_at(is_listed: impl Fn(u64) -> bool) -> Option<u64> {
+        let mut liveness = LivenessCheck::new(Duration::ZERO, Duration::from_secs(20));
+        (0..100).find(|second| {
+            let now = Duration::from_secs(*second);
+            let step = liveness.step(now);
+            if step == LivenessStep::QueryBrokers {
+                assert_eq!(liveness.step(now), LivenessStep::Wait, "one check at a time");
+                liveness.on_check_result(is_listed(*second), now);
+            }
+            step == LivenessStep::ReleaseMessages
+        })
+    }
+
+    #[test]
+    fn a_consumer_is_dead_when_no_broker_lists_it() {
+        assert_eq!(released_at(|_| false), Some(2));
+        assert_eq!(released_at(|second| second < 30), Some(41));
+    }
+
+    #[test]
+    fn a_consumer_keeps_its_messages_over_a_short_registration_gap() {
+        assert_eq!(released_at(|second| !(30..36).contains(&second)), None);
+    }
+}

@@ -1,0 +1,183 @@
+//! What time does to sessions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Session;
+use super::leases::Lease;
+use super::liveness::{LivenessCheck, LivenessStep};
+use crate::env::TaskKind;
+use crate::protocol::body::heartbeat::ConsumerIdList;
+use crate::protocol::codes::{request, response};
+use crate::protocol::headers::client::ConsumerGroupRequest;
+use crate::protocol::ids::millis;
+use crate::proxy::api::Code;
+use crate::proxy::brokers::{SHORT_TIMEOUT, command, decode_body};
+use crate::proxy::receipts::VisibilityChange;
+use crate::proxy::{Error, Shared, locked, metadata};
+
+/// How often sessions are looked at, unless leases are shorter than four times that.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A client without an open stream is gone when it has missed two heartbeats.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// Of leases that are due together, so many are changed at a time.
+const CONCURRENT_CHANGES_MAX: usize = 16;
+
+/// How long a poll waits for a check of its client's leases, and the pause after a check that has freed none.
+const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
+
+/// Runs until the Proxy stops.
+pub(in crate::proxy) async fn run_maintenance(shared: Arc<Shared>) {
+    let pause = MAINTENANCE_INTERVAL.min(shared.options.lease_time / 4);
+    while tokio::time::timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
+        for session in shared.sessions.all() {
+            maintain_session(&shared, &session, shared.monotonic_now());
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
+    let (options, mut state) = (&shared.options, session.state());
+    if state.open_streams > 0 {
+        state.last_stream_seen = now;
+    }
+    if now > state.last_contact + options.session_timeout
+        || now > state.last_contact.max(state.last_stream_seen) + SILENCE_MAX
+    {
+        state.unregister();
+        let new = || LivenessCheck::new(now, SILENCE_MAX.min(options.session_timeout));
+        let step = if state.leases.len() == 0 {
+            LivenessStep::ReleaseMessages
+        } else {
+            state.liveness.get_or_insert_with(new).step(now)
+        };
+        match step {
+            LivenessStep::Wait => {}
+            LivenessStep::QueryBrokers => {
+                shared.spawn(TaskKind::Proxy, check_liveness(Arc::clone(shared), Arc::clone(session)))
+            }
+            LivenessStep::ReleaseMessages => {
+                drop(state);
+                // The attempt counts: the message may be what ended its consumer.
+                return end_session(shared, session, VisibilityChange { suspend: false, ..VisibilityChange::RELEASE });
+            }
+        }
+    }
+    state.pending_requests.retain(|pending| now < pending.deadline);
+    let due = state.leases.take_due(now, options.lease_time, options.renew_max);
+    start_changes(shared, session, due, VisibilityChange::renewal(millis(options.lease_time)));
+    drop(state);
+    session.heartbeat_if_due(shared, now);
+}
+
+/// Asks the brokers of a consumer's messages whether another Proxy has registered it.
+async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
+    let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
+    let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;
+    let may_be_alive = results.contains(&Some(true)) || !results.contains(&Some(false));
+    if let Some(liveness) = &mut session.state().liveness {
+        liveness.on_check_result(may_be_alive, shared.monotonic_now());
+    }
+}
+
+/// None if the broker cannot say.
+async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str) -> Option<bool> {
+    let header = ConsumerGroupRequest { consumer_group: group };
+    let request = command(request::GET_CONSUMER_LIST_BY_GROUP, |ext| header.encode(ext));
+    let master = shared.routes.master(broker).await.ok()?;
+    match shared.brokers.request_with_timeout(&master, request, SHORT_TIMEOUT).await.and_then(decode_body) {
+        Ok(ConsumerIdList { consumer_id_list }) => Some(consumer_id_list.iter().any(|id| id == client)),
+        // A group without members is an error to a broker.
+        Err(Error::Broker { code, .. }) if code != response::SYSTEM_BUSY => Some(false),
+        Err(_) => None,
+    }
+}
+
+/// Forgets the messages that a consumer has finished through another Proxy, so that they count against no limit here.
+/// They show when the broker refuses to renew them.
+pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
+    let (options, now, before) = (&shared.options, shared.monotonic_now(), session.lease_count());
+    let by_broker = {
+        let mut state = session.state();
+        if now < state.next_lease_check {
+            return;
+        }
+        state.next_lease_check = now + LEASE_CHECK_TIME;
+        state.leases.begin_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
+    };
+    let renewals = by_broker.into_iter().map(|leases| {
+        let task = change_leases(
+            Arc::clone(shared),
+            Arc::clone(session),
+            leases,
+            VisibilityChange::renewal(millis(options.lease_time)),
+        );
+        shared.env.tasks.spawn(TaskKind::Proxy, &shared.owner, task)
+    });
+    let _timed_out = tokio::time::timeout(LEASE_CHECK_TIME, join_all(renewals)).await;
+    if session.lease_count() < before {
+        session.state().next_lease_check = Duration::ZERO;
+    }
+}
+
+/// Before the Proxy stops. The next one will not know what consumers hold, so they get their group's whole time for it.
+pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
+    for session in shared.sessions.all().into_iter().filter(|session| session.lease_count() > 0) {
+        let Some(group) = session.profile().group else { continue };
+        let Ok(group) = metadata::group(shared, &group, None, Duration::MAX).await else { continue };
+        let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
+        start_changes(shared, &session, session.state().leases.begin_changes(&Lease::is_renewable), change);
+    }
+}
+
+/// Forgets a client, and makes this change to the messages that it still holds.
+pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>, change: VisibilityChange) {
+    let (mut table, mut state) = (locked(&shared.sessions.table), session.state());
+    if std::mem::replace(&mut state.has_ended, true) {
+        return;
+    }
+    table.remove(&session.id);
+    drop(table);
+    state.outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
+    state.links.clear();
+    start_changes(shared, session, state.leases.begin_changes(&|_| true), change);
+}
+
+fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
+    for leases in by_broker {
+        shared.spawn(TaskKind::Proxy, change_leases(Arc::clone(shared), Arc::clone(session), leases, change));
+    }
+}
+
+async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: VisibilityChange) {
+    for batch in leases.chunks(CONCURRENT_CHANGES_MAX) {
+        let mut started = Vec::new();
+        for lease in batch {
+            let task = change_lease(Arc::clone(&shared), Arc::clone(&session), lease.clone(), change);
+            started.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.owner, task));
+        }
+        for task in started {
+            drop(task.await);
+        }
+    }
+}
+
+/// When it fails the lease is due again, until it has run out.
+async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
+    let is_held = || session.state().leases.contains(&lease);
+    let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
+    let expires_at = shared.monotonic_now() + Duration::from_millis(change.millis.unsigned_abs());
+    match delivery.change_visibility(&shared, change).await {
+        Ok(receipt) => session.state().leases.finish_change(&lease, &receipt, Some(expires_at)),
+        Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.release(&delivery),
+        Err(error) => {
+            tracing::debug!(client = %session.id, %error, "the invisible time of a message was not changed");
+            session.state().leases.finish_change(&lease, &delivery.receipt, None);
+        }
+    }
+}

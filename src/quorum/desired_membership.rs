@@ -1,0 +1,179 @@
+//! What the configuration wants of a group: who leads, who votes, who learns.
+
+use std::collections::BTreeSet;
+
+use crate::config::Dledger;
+use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::raft::{MemberId, Membership};
+use crate::raft::{Event, MemberChange, Progress, Raft};
+
+/// The one step from the present voters to those of `dLegerPeers`.
+///
+/// # Errors
+/// What to tell the operator.
+pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Result<Option<MemberChange>, String> {
+    // Only the leader asks, and it votes: its own file may still have it as the learner that it began as.
+    let wanted: BTreeSet<MemberId> = config.voters().chain([config.me]).map(MemberId).collect();
+    let added: Vec<MemberId> = wanted.difference(&membership.voters).copied().collect();
+    let removed: Vec<MemberId> = membership.voters.difference(&wanted).copied().collect();
+    match (&added[..], &removed[..]) {
+        ([], []) => Ok(None),
+        ([member], []) => Ok(Some(MemberChange::AddVoter(*member))),
+        ([], [member]) => Ok(Some(MemberChange::RemoveVoter(*member))),
+        _ => {
+            let list = |members: &[MemberId]| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
+            Err(format!(
+                "one voter can be added or removed at a time; this would add [{}] and remove [{}]",
+                list(&added),
+                list(&removed)
+            ))
+        }
+    }
+}
+
+/// One step towards the learners of the configuration: they neither vote nor count, so the leader takes it by itself.
+pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> Option<MemberChange> {
+    let wanted: BTreeSet<MemberId> = config.learners.iter().copied().map(MemberId).collect();
+    let added = wanted.difference(&membership.learners).find(|member| !membership.voters.contains(member));
+    let removed = membership.learners.difference(&wanted).next();
+    added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
+}
+
+/// The member that should lead instead of a leader whose disk is full: the one that has most, among those that could take messages. While there
+/// is none the leader stays, for consumers.
+pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
+    let candidates =
+        raft.progress().filter(|(member, progress)| is_ready(raft, now, min_matched, (*member, *progress)));
+    candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::Transfer { to })
+}
+
+/// Whether a member answers, has nearly all of the log, and room for more.
+fn is_ready(raft: &Raft, now: Moment, min_matched: PhysicalOffset, (member, progress): (MemberId, Progress)) -> bool {
+    progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
+}
+
+/// The member that should lead instead of this leader: the first of `preferredLeaderId` that is ready for it.
+pub(super) fn transfer_to_preferred(
+    raft: &Raft,
+    now: Moment,
+    me: MemberId,
+    config: &Dledger,
+    min_matched: PhysicalOffset,
+) -> Option<Event> {
+    let more_preferred = config.preferred.iter().copied().map(MemberId).take_while(|member| *member != me);
+    let is_ready = |wanted: &MemberId| {
+        raft.progress()
+            .any(|(member, progress)| member == *wanted && is_ready(raft, now, min_matched, (member, progress)))
+    };
+    more_preferred.into_iter().find(is_ready).map(|to| Event::Transfer { to })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::Peer;
+    use crate::protocol::raft::{LogEnd, Message, Term};
+    use crate::raft::{Action, HardState, Options, Role};
+
+    fn config(members: &[u32], learners: &[u32]) -> Dledger {
+        let peer = |member: &u32| Peer { member: *member, address: format!("127.0.0.1:{}", 10_000 + member) };
+        Dledger {
+            group: "g".to_owned(),
+            me: 0,
+            peers: members.iter().map(peer).collect(),
+            preferred: Vec::new(),
+            learners: learners.to_vec(),
+            heartbeat: Duration::from_millis(200),
+            election_min: Duration::from_secs(1),
+            election_max: Duration::from_secs(2),
+        }
+    }
+
+    fn group(learners: &[u32]) -> Membership {
+        let mut membership = Membership::initial([0, 1, 2].map(MemberId));
+        membership.learners = learners.iter().copied().map(MemberId).collect();
+        membership
+    }
+
+    #[test]
+    fn voters_change_one_at_a_time() {
+        let check = |members: &[u32], learners: &[u32], expected: Result<Option<MemberChange>, ()>| {
+            assert_eq!(
+                next_voter_change(&group(&[]), &config(members, learners)).map_err(drop),
+                expected,
+                "{members:?}"
+            );
+        };
+        check(&[0, 1, 2], &[], Ok(None));
+        check(&[0, 1, 2, 3], &[3], Ok(None));
+        check(&[0, 1, 2], &[0], Ok(None));
+        check(&[0, 1, 2, 3], &[], Ok(Some(MemberChange::AddVoter(MemberId(3)))));
+        check(&[0, 1], &[], Ok(Some(MemberChange::RemoveVoter(MemberId(2)))));
+        check(&[0, 1, 3], &[], Err(()));
+        check(&[0], &[], Err(()));
+    }
+
+    #[test]
+    fn learners_follow_the_configuration() {
+        let check = |present: &[u32], wanted: &[u32], expected: Option<MemberChange>| {
+            assert_eq!(next_learner_change(&group(present), &config(&[0, 1, 2, 3, 4], wanted)), expected);
+        };
+        check(&[], &[], None);
+        check(&[], &[3, 4], Some(MemberChange::AddLearner(MemberId(3))));
+        check(&[3], &[3], None);
+        check(&[3], &[], Some(MemberChange::RemoveLearner(MemberId(3))));
+        // It votes: it does not become a learner by itself.
+        check(&[], &[2], None);
+    }
+
+    /// Member 0 leads since now, and the others answer: has all of the log, has room.
+    fn leader(others: [(bool, bool); 2]) -> Raft {
+        let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
+        let hard_state = HardState { membership: group(&[]), ..HardState::default() };
+        let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-1_000), 1);
+        let mut actions = Vec::new();
+        raft.tick(now, log, &mut actions);
+        while let Some(action) = actions.pop() {
+            let event = match action {
+                Action::Save { hard_state } => Event::Saved { hard_state },
+                Action::Send { to: from, message: Message::PreVote { term, membership, .. } } => {
+                    let message = Message::PreVoteAnswer { term: Term(0), asked: term, granted: true, membership };
+                    Event::Message { from, message }
+                }
+                Action::Send { to: from, message: Message::Vote { term, .. } } => {
+                    Event::Message { from, message: Message::VoteAnswer { term, granted: true } }
+                }
+                _ => continue,
+            };
+            raft.handle(now, event, log, &mut actions);
+        }
+        assert_eq!(raft.role(), Role::Leader);
+        let (term, membership) = (raft.term(), raft.membership().id);
+        for ((is_caught_up, has_disk_space), member) in others.into_iter().zip([1, 2].map(MemberId)) {
+            let message = Message::HeartbeatAnswer { term, sent: now, membership, has_room: has_disk_space };
+            raft.handle(now, Event::Message { from: member, message }, log, &mut actions);
+            let end = PhysicalOffset(if is_caught_up { 100 } else { 10 });
+            raft.handle(now, Event::Matched { member, term, end }, log, &mut actions);
+        }
+        raft
+    }
+
+    #[test]
+    fn a_full_disk_transfers_leadership_to_a_member_with_space() {
+        let check = |others: [(bool, bool); 2], expected: Option<u32>| {
+            let expected = expected.map(|to| Event::Transfer { to: MemberId(to) });
+            let raft = leader(others);
+            assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{others:?}");
+            let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
+            let transfer_to_preferred =
+                transfer_to_preferred(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
+            assert_eq!(transfer_to_preferred.is_some(), others[0] == (true, true), "{others:?}");
+        };
+        check([(true, false), (true, true)], Some(2));
+        check([(true, true), (false, true)], Some(1));
+        check([(true, false), (false, true)], None);
+        check([(true, false), (true, false)], None);
+    }
+}

@@ -1,0 +1,203 @@
+//! A leader and its followers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::commit::{advance_commit, majority_matched};
+use super::core::State;
+use super::transfer::Transfer;
+use super::{LogEnd, MEMBERS_MAX, MemberId, MembershipId, Message, Raft, Term};
+use crate::protocol::ids::{Moment, PhysicalOffset};
+
+/// What a leader knows of another member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Raft's `matchIndex`; 0 before its link of this term has said something.
+    pub matched: PhysicalOffset,
+    /// When the newest heartbeat was sent that it has answered.
+    pub acked_heartbeat: Option<Moment>,
+    /// The members it has on disk.
+    pub membership: MembershipId,
+    /// Whether its disk had room for messages when it answered last.
+    pub has_disk_space: bool,
+}
+
+/// Where a leader's term begins in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TermStart {
+    /// The end of the marker.
+    pub(super) marker_end: PhysicalOffset,
+}
+
+/// What only a leader has.
+#[derive(Debug)]
+pub(super) struct LeaderState {
+    /// When it was elected.
+    pub(super) elected_at: Moment,
+    /// Since when the present voters count: those that have never answered are given an election time from here on.
+    pub(super) voters_since: Moment,
+    pub(super) term_start: Option<TermStart>,
+    /// The end of the own log that is safe, as told in this term.
+    pub(super) durable: PhysicalOffset,
+    pub(super) progress: BTreeMap<MemberId, Progress>,
+    /// Removed, but not known to know it.
+    pub(super) leaving: BTreeSet<MemberId>,
+    pub(super) heartbeat_at: Moment,
+    pub(super) transfer: Option<Transfer>,
+}
+
+impl Raft {
+    /// Leads in the present term.
+    pub(super) fn become_leader(&mut self, now: Moment) {
+        assert!(
+            self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me),
+            "elected without a vote"
+        );
+        assert_eq!(self.saved.membership, self.hard_state.membership, "elected among other members");
+        self.leader = None;
+        self.last_leader_contact = None;
+        self.vote_extension_millis = 0;
+        self.hard_state.membership.id.term = self.hard_state.term;
+        // Its log is what the group has.
+        self.hard_state.suspected_log_loss = None;
+        self.state = State::Leader(LeaderState {
+            elected_at: now,
+            voters_since: now,
+            term_start: None,
+            durable: PhysicalOffset(0),
+            progress: BTreeMap::new(),
+            leaving: BTreeSet::new(),
+            heartbeat_at: now,
+            transfer: None,
+        });
+        self.send_heartbeats(now);
+    }
+
+    /// Leads no more, in the same term.
+    pub(super) fn step_down(&mut self, now: Moment) {
+        assert!(matches!(self.state, State::Leader(_)), "only a leader stops");
+        self.become_follower(now, None);
+    }
+
+    pub(super) fn leader_deadline(&self, leader_state: &LeaderState) -> Moment {
+        let transfer = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
+        // Itself counts as heard just now, and is never the one that makes a leader stop: any time will do.
+        leader_state.heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
+    }
+
+    /// Time for heartbeats, to stop, or to give a transfer up.
+    pub(super) fn tick_leader(&mut self, now: Moment) {
+        let State::Leader(leader_state) = &self.state else { return };
+        let (heartbeat_at, step_down_at) = (leader_state.heartbeat_at, self.step_down_deadline(now, leader_state));
+        if step_down_at <= now {
+            return self.step_down(now);
+        }
+        self.tick_transfer(now);
+        if heartbeat_at <= now && matches!(self.state, State::Leader(_)) {
+            self.send_heartbeats(now);
+        }
+    }
+
+    fn send_heartbeats(&mut self, now: Moment) {
+        let State::Leader(leader_state) = &mut self.state else { return };
+        leader_state.heartbeat_at = now.plus(self.options.heartbeat_millis);
+        let membership = self.saved.membership.clone();
+        let mut others: BTreeSet<MemberId> = membership.members().chain(leader_state.leaving.iter().copied()).collect();
+        others.remove(&self.me);
+        let message =
+            Message::Heartbeat { term: self.hard_state.term, sent: now, committed: self.committed, membership };
+        for member in others {
+            self.send(member, message.clone());
+        }
+        self.send_take_over();
+    }
+
+    /// [`Message::HeartbeatAnswer`] comes.
+    pub(super) fn on_heartbeat_response(
+        &mut self,
+        now: Moment,
+        from: MemberId,
+        (term, sent): (Term, Moment),
+        (membership, has_disk_space): (MembershipId, bool),
+    ) {
+        if term > self.hard_state.term {
+            return self.adopt_term(now, term);
+        }
+        let State::Leader(leader_state) = &mut self.state else { return };
+        // What was sent before this term, or will be, is not of this leader.
+        if term < self.hard_state.term || sent < leader_state.elected_at || sent > now {
+            return;
+        }
+        if leader_state.leaving.contains(&from) {
+            if membership >= self.saved.membership.id {
+                leader_state.leaving.remove(&from);
+            }
+        } else if let Some(progress) = progress_entry(leader_state, from) {
+            if progress.acked_heartbeat <= Some(sent) {
+                (progress.acked_heartbeat, progress.has_disk_space) = (Some(sent), has_disk_space);
+            }
+            progress.membership = progress.membership.max(membership);
+        }
+    }
+
+    /// The marker is in the log.
+    pub(super) fn on_term_opened(&mut self, term: Term, start: PhysicalOffset, end: PhysicalOffset) {
+        if let State::Leader(leader_state) = &mut self.state
+            && term == self.hard_state.term
+        {
+            assert!(start < end, "the marker at {start} ends at {end}");
+            leader_state.term_start = Some(TermStart { marker_end: end });
+        }
+    }
+
+    /// [`super::Event::Matched`].
+    pub(super) fn on_matched(&mut self, member: MemberId, term: Term, end: PhysicalOffset) {
+        let State::Leader(leader_state) = &mut self.state else {
+            if member == self.me {
+                self.on_log_verified(term, end);
+            }
+            return;
+        };
+        if term == self.hard_state.term
+            && member != self.me
+            && let Some(progress) = progress_entry(leader_state, member)
+        {
+            // Within a term a follower gives nothing back; a word from a link that is gone since must not take back what the present one said.
+            progress.matched = progress.matched.max(end);
+        }
+    }
+
+    /// What a majority holds.
+    pub(super) fn replicated_end(&self, leader_state: &LeaderState) -> PhysicalOffset {
+        let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
+        majority_matched(&self.saved.membership, self.me, leader_state.durable, &matched)
+    }
+
+    /// Whether a majority of the voters has these members on disk, those of this term.
+    pub(super) fn is_membership_installed(&self, leader_state: &LeaderState) -> bool {
+        let id = self.saved.membership.id;
+        let has_membership = |member: &MemberId| match *member == self.me {
+            true => true,
+            false => leader_state.progress.get(member).is_some_and(|progress| progress.membership == id),
+        };
+        let voters = self.saved.membership.voters.iter().copied();
+        id.term == self.hard_state.term && self.is_quorum(&voters.filter(has_membership).collect())
+    }
+
+    /// A leader's part of what every event ends with.
+    pub(super) fn advance_leader(&mut self, now: Moment, log: LogEnd) {
+        let State::Leader(leader_state) = &self.state else { return };
+        let marker_end = leader_state.term_start.map(|start| start.marker_end);
+        let committed = advance_commit(self.committed, self.replicated_end(leader_state), marker_end, log);
+        self.commit(committed);
+        self.advance_transfer(now, log);
+    }
+}
+
+/// What is known of a member; `None` if nobody that many are known belongs to the group.
+fn progress_entry(leader_state: &mut LeaderState, member: MemberId) -> Option<&mut Progress> {
+    let has_capacity = leader_state.progress.len() < MEMBERS_MAX;
+    if !has_capacity && !leader_state.progress.contains_key(&member) {
+        return None;
+    }
+    Some(leader_state.progress.entry(member).or_default())
+}

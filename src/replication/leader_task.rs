@@ -1,0 +1,423 @@
+//! A leader's side of its links: accepts followers, sends them the log, tells the broker what they have.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::LinkEvent;
+use super::link::tcp::{self, FollowerHello, Listener};
+use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local};
+use super::progress::{Replica, Session, SessionId};
+use super::rate::Rate;
+use super::sender::{LinkCloseReason, LinkOptions, LogState, Sender, Step};
+use crate::env::mailbox::{self, Receiver};
+use crate::env::{AcceptedConnection, ConnectionLimit, Env, Permit, PoolShare, Stream, TaskKind, WhenFull};
+use crate::protocol::auto_switch::SlaveFrame;
+use crate::protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
+use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::raft::Term;
+use crate::store::{ReadError, ReadMode, View};
+
+/// Links of one leader. A group has a handful of members; more are strangers.
+const SESSIONS_MAX: u64 = 64;
+
+/// What a link has carried, for reports.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    rate: Mutex<Rate>,
+    next_offset: AtomicI64,
+}
+
+impl Traffic {
+    /// Bytes of the last whole second.
+    #[must_use]
+    pub fn per_second(&self, now: Moment) -> u64 {
+        self.rate.lock().unwrap_or_else(PoisonError::into_inner).per_second(now)
+    }
+
+    fn record(&self, now: Moment, bytes: usize) {
+        self.rate.lock().unwrap_or_else(PoisonError::into_inner).add(now, bytes);
+    }
+
+    /// Where the next frame begins.
+    #[must_use]
+    pub fn next_offset(&self) -> PhysicalOffset {
+        PhysicalOffset(self.next_offset.load(Ordering::Relaxed))
+    }
+}
+
+/// What a leader's links need.
+pub struct LeaderTask {
+    /// Whose log it is, for logs.
+    pub owner: Arc<str>,
+    /// Clock and tasks.
+    pub env: Env,
+    /// The log.
+    pub view: View,
+    /// For parts of it that are not in memory.
+    pub share: PoolShare,
+    /// Its end, as the broker says.
+    pub log: watch::Receiver<LogState>,
+    /// The broker.
+    pub broker: mailbox::Sender<LinkEvent>,
+    /// How links behave.
+    pub options: LinkOptions,
+    /// Where the leader takes requests.
+    pub request_address: SocketAddr,
+    next_session_id: AtomicU64,
+    connection_limit: Arc<ConnectionLimit>,
+}
+
+/// Why a session ended.
+#[derive(Debug, thiserror::Error)]
+enum DisconnectReason {
+    #[error(transparent)]
+    Closed(#[from] LinkCloseReason),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error("the log cannot be read: {0}")]
+    Read(String),
+    #[error("the broker has ended")]
+    BrokerStopped,
+}
+
+impl LeaderTask {
+    /// The links of one broker.
+    #[must_use]
+    pub fn new(
+        owner: Arc<str>,
+        env: Env,
+        (view, share): (View, PoolShare),
+        log: watch::Receiver<LogState>,
+        broker: mailbox::Sender<LinkEvent>,
+        (options, request_address): (LinkOptions, SocketAddr),
+    ) -> Arc<LeaderTask> {
+        let connection_limit = ConnectionLimit::new(SESSIONS_MAX, WhenFull::Close("the broker has too many slaves"));
+        let sessions = AtomicU64::new(0);
+        Arc::new(LeaderTask {
+            owner,
+            env,
+            view,
+            share,
+            log,
+            broker,
+            options,
+            request_address,
+            next_session_id: sessions,
+            connection_limit,
+        })
+    }
+
+    /// Serves followers until the tasks are told to end: those that connect to the port, and those of this process.
+    pub async fn run(self: Arc<Self>, listener: Listener, mut calls: Receiver<local::ConnectRequest>) {
+        let mut acceptor = listener.accept(&self.owner, &self.connection_limit);
+        let cancelled = self.env.tasks.cancelled();
+        tokio::pin!(cancelled);
+        loop {
+            tokio::select! {
+                () = &mut cancelled => return,
+                () = self.broker.closed() => return,
+                Some(call) = calls.recv() => {
+                    if self.accepts_connections() && let Ok(place) = self.connection_limit.admit(&self.owner, None) {
+                        self.spawn_session(place, Arc::clone(&self).serve_local(call));
+                    }
+                }
+                arrived = acceptor.next() => if let Ok(arrival) = arrived {
+                    self.on_accepted(arrival);
+                },
+            }
+        }
+    }
+
+    fn on_accepted(self: &Arc<Self>, AcceptedConnection { stream, permit }: AcceptedConnection) {
+        match self.accepts_connections() {
+            true => self.spawn_session(permit, Arc::clone(self).serve_tcp(stream)),
+            false => tracing::debug!(broker = %self.owner, remote = %stream.remote(), "a follower comes too early"),
+        }
+    }
+
+    /// Whether followers may say who they are. A member of a DLedger group that does not lead learns nothing from them.
+    fn accepts_connections(&self) -> bool {
+        let log = self.log.borrow();
+        log.accepts_followers || log.term.is_none()
+    }
+
+    fn spawn_session(self: &Arc<Self>, permit: Permit, serving: impl Future<Output = ()> + Send + 'static) {
+        let leader = Arc::clone(self);
+        drop(self.env.tasks.spawn(TaskKind::Replication, &self.owner, async move {
+            tokio::select! {
+                () = serving => {}
+                () = leader.env.tasks.cancelled() => {}
+            }
+            drop(permit);
+        }));
+    }
+
+    async fn serve_tcp(self: Arc<Self>, stream: Stream) {
+        let remote = stream.remote();
+        let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
+        let is_controlled = self.log.borrow().controller_mode.is_some();
+        if is_controlled
+            && tokio::time::timeout(idle_timeout, auto_switch::is_auto_switch_peer(&stream)).await == Ok(true)
+        {
+            return self.serve_auto_switch(stream, idle_timeout).await;
+        }
+        let (mut reader, mut writer) = stream.into_split();
+        let hello_kind = match tokio::time::timeout(idle_timeout, tcp::read_hello(&mut reader)).await {
+            Ok(Ok(hello_kind)) => hello_kind,
+            Ok(Err(error)) => return self.reject(remote, &error),
+            Err(_) => {
+                return self.reject(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
+            }
+        };
+        let (dialect, replica, term, first_report) = match hello_kind {
+            FollowerHello::Java(_) if !self.log.borrow().accepts_followers => {
+                return self.reject(remote, &LinkCloseReason::TermMismatch { link: None, now: None });
+            }
+            FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
+            FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
+                self.report_hello(hello, remote.ip()).await;
+                let welcome = match self.welcome(hello) {
+                    Ok(welcome) => welcome.encode(),
+                    Err(closed) => return self.reject(remote, &closed),
+                };
+                if let Err(error) = tokio::io::AsyncWriteExt::write_all(&mut writer, &welcome).await {
+                    return self.reject(remote, &error);
+                }
+                let replica =
+                    if hello_kind == FollowerHello::Native(hello) { Replica::Broker } else { Replica::Learner };
+                (Dialect::Ours, replica(hello.broker), hello.term, None)
+            }
+        };
+        let reports = ReportSource::Tcp(tcp::ReportSource::new(reader, dialect));
+        let frames = FrameSink::Tcp(tcp::FrameSink::new(writer, dialect));
+        self.run_session(dialect, (replica, Some(remote), term), first_report, reports, frames).await;
+    }
+
+    async fn serve_auto_switch(self: Arc<Self>, stream: Stream, idle_timeout: Duration) {
+        let (remote, (reader, writer)) = (stream.remote(), stream.into_split());
+        let opened = tokio::time::timeout(idle_timeout, auto_switch::ReportSource::open(reader)).await;
+        let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
+            return self.reject(remote, &"no greeting of a broker with enableControllerMode");
+        };
+        let log = self.log.borrow().clone();
+        if !log.accepts_followers {
+            return self.reject(remote, &LinkCloseReason::TermMismatch { link: log.term, now: log.term });
+        }
+        let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
+        // To a sender, Java's dialect means that an empty slave gets the newest file only.
+        let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
+        let frames = FrameSink::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
+        self.run_session(dialect, (replica, Some(remote), log.term), None, ReportSource::AutoSwitch(reports), frames)
+            .await;
+    }
+
+    async fn serve_local(self: Arc<Self>, call: local::ConnectRequest) {
+        let term = call.hello.term;
+        self.report_hello(call.hello, self.request_address.ip()).await;
+        let welcome = match self.welcome(call.hello) {
+            Ok(welcome) => welcome,
+            Err(reason) => {
+                tracing::debug!(broker = %self.owner, replica = %call.hello.broker, %reason, "follower turned away");
+                return;
+            }
+        };
+        let ((frames, reports), (source, sink)) = local::link();
+        let accepted = local::AcceptedLink { welcome, frames: source, reports: sink };
+        if call.reply.send(accepted).is_err() {
+            return;
+        }
+        let replica = Replica::Broker(call.hello.broker);
+        self.run_session(
+            Dialect::Ours,
+            (replica, None, term),
+            None,
+            ReportSource::Local(reports),
+            FrameSink::Local(frames),
+        )
+        .await;
+    }
+
+    /// The broker may be one that waits for its slaves before it leads.
+    async fn report_hello(&self, hello: Hello, host: IpAddr) {
+        if hello.term.is_none() {
+            let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
+            let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
+            // A broker that has ended waits for nobody.
+            let _ended = self.broker.send(event).await;
+        }
+    }
+
+    fn reject(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
+        match self.log.borrow().accepts_followers {
+            true => tracing::warn!(broker = %self.owner, %remote, %reason, "not a slave, closed"),
+            false => tracing::debug!(broker = %self.owner, %remote, %reason, "a follower comes too early"),
+        }
+    }
+
+    /// Members of a DLedger group follow in the term in which this one leads, and nobody else follows it: what it says of its log
+    /// holds in that term.
+    fn welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
+        tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "slave greets");
+        let log = self.log.borrow();
+        if hello.term != log.term || !log.accepts_followers {
+            return Err(LinkCloseReason::TermMismatch { link: hello.term, now: log.term });
+        }
+        let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
+        Ok(Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info })
+    }
+
+    async fn run_session(
+        self: Arc<Self>,
+        dialect: Dialect,
+        (replica, remote, term): (Replica, Option<SocketAddr>, Option<Term>),
+        first_report: Option<Report>,
+        mut reports: ReportSource,
+        mut frames: FrameSink,
+    ) {
+        let id = SessionId(self.next_session_id.fetch_add(1, Ordering::Relaxed));
+        let mut options = self.options;
+        if let FrameSink::AutoSwitch(_) = frames {
+            options.batch_bytes = options.batch_bytes.min(auto_switch::BATCH_BYTES_MAX);
+        }
+        let mut session = ActiveSession {
+            leader: &self,
+            id,
+            peer: (replica, remote, term),
+            sender: Sender::new(options, dialect, term, self.now()),
+            traffic: Arc::default(),
+            opened: false,
+        };
+        let reason = match session.run(first_report, &mut reports, &mut frames).await {
+            Ok(never) => match never {},
+            Err(reason) => reason,
+        };
+        let opened = session.opened;
+        let is_unexpected = match &reason {
+            // Leaders change.
+            DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
+            other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
+        };
+        match is_unexpected {
+            true => tracing::warn!(broker = %self.owner, ?replica, ?remote, %reason, "slave turned away"),
+            false => tracing::info!(broker = %self.owner, ?replica, ?remote, %reason, "slave gone"),
+        }
+        if opened {
+            // The broker may have ended, which ends the session too.
+            let _ended = self.broker.send(LinkEvent::Closed { session: id }).await;
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.env.clock.monotonic().into()
+    }
+
+    /// Bytes of the log; none when they are gone.
+    async fn read(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
+        match self.view.log_bytes(at, max, ReadMode::CacheOnly) {
+            Ok(bytes) => return Ok(bytes),
+            Err(ReadError::WouldBlock) => {}
+            Err(error) => return Err(DisconnectReason::Read(error.to_string())),
+        }
+        let view = self.view.clone();
+        let read = self.share.run(move || view.log_bytes(at, max, ReadMode::Blocking)).await;
+        match read {
+            Ok(Ok(bytes)) => Ok(bytes),
+            Ok(Err(error)) => Err(DisconnectReason::Read(error.to_string())),
+            Err(full) => Err(DisconnectReason::Read(full.to_string())),
+        }
+    }
+}
+
+/// One session while it runs.
+struct ActiveSession<'a> {
+    leader: &'a Arc<LeaderTask>,
+    id: SessionId,
+    peer: (Replica, Option<SocketAddr>, Option<Term>),
+    sender: Sender,
+    traffic: Arc<Traffic>,
+    opened: bool,
+}
+
+impl ActiveSession<'_> {
+    async fn run(
+        &mut self,
+        first_report: Option<Report>,
+        reports: &mut ReportSource,
+        frames: &mut FrameSink,
+    ) -> Result<std::convert::Infallible, DisconnectReason> {
+        let mut log = self.leader.log.clone();
+        if let Some(report) = first_report {
+            let state = log.borrow().clone();
+            self.on_report(report, &state).await?;
+        }
+        loop {
+            let now = self.leader.now();
+            let state = log.borrow_and_update().clone();
+            if frames.is_idle()
+                && let Some(header) = self.sender.confirmation(now, &state)
+            {
+                frames.put(Frame { header, body: Bytes::new() });
+            }
+            let until = match self.sender.step(now, &state)? {
+                Step::Wait { until } => until,
+                step if frames.is_idle() => {
+                    self.queue_frame(now, step, frames).await?;
+                    now
+                }
+                // The frame before is not out yet; should it never be, the follower's silence ends the link.
+                _ => self.sender.deadline(),
+            };
+            let delay = Duration::from_millis(until.since(now).max(1).unsigned_abs());
+            tokio::select! {
+                biased;
+                report = reports.next() => self.on_report(report?, &state).await?,
+                sent = frames.flush(), if !frames.is_idle() => sent?,
+                changed = log.changed(), if frames.is_idle() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                () = tokio::time::sleep(delay) => {}
+            }
+        }
+    }
+
+    /// Takes the next frame out of the log.
+    async fn queue_frame(&mut self, now: Moment, step: Step, frames: &mut FrameSink) -> Result<(), DisconnectReason> {
+        let (epoch, at, body) = match step {
+            Step::Send { epoch, at, max } => match self.leader.read(at, max).await? {
+                Some(body) => (epoch, at, body),
+                // Deleted by retention a moment ago: the next step says so.
+                None => return Ok(()),
+            },
+            Step::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),
+            Step::Wait { .. } => return Ok(()),
+        };
+        self.sender.on_sent(now, body.len());
+        self.traffic.record(now, body.len());
+        self.publish_next_offset();
+        frames.put(Frame { header: TransferHeader { epoch, at, length: body.len() }, body });
+        Ok(())
+    }
+
+    async fn on_report(&mut self, report: Report, log: &LogState) -> Result<(), DisconnectReason> {
+        let now = self.leader.now();
+        let end = self.sender.on_report(now, report, log)?;
+        self.publish_next_offset();
+        let event = if self.opened {
+            LinkEvent::Reported { session: self.id, end }
+        } else {
+            self.opened = true;
+            let (replica, remote, term) = self.peer;
+            tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave follows");
+            let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
+            LinkEvent::Opened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
+        };
+        self.leader.broker.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
+    }
+
+    fn publish_next_offset(&self) {
+        self.traffic.next_offset.store(self.sender.next().unwrap_or_default().0, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,93 @@
+//! The picture: CPU and p99 over growing loads and growing numbers of brokers.
+
+use super::brokers::DeploymentKind;
+use super::results::{BenchMetric, Report, Step};
+use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
+
+/// Loads in the first row, numbers of brokers in the second.
+pub(super) fn svg(report: &Report) -> String {
+    let kinds = report.kinds();
+    let (load, number) = (|step| matches!(step, Step::Rate(_) | Step::Full), |step| matches!(step, Step::Hosts(_)));
+    let panels = vec![
+        line_panel(report, &kinds, load, (BenchMetric::CpuUsPerMessage, "CPU of a message by messages/s", "us")),
+        line_panel(report, &kinds, load, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
+        line_panel(
+            report,
+            &kinds,
+            |step| matches!(step, Step::Alone | Step::Beside),
+            (BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
+        ),
+        line_panel(report, &kinds, number, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
+        line_panel(report, &kinds, number, (BenchMetric::P99Ms, "p99 by number of brokers", "ms")),
+        line_panel(
+            report,
+            &kinds,
+            number,
+            (BenchMetric::MemoryMib, "memory by number of brokers", "MiB, shared pages once"),
+        ),
+    ];
+    let legend_entry = |kind: &DeploymentKind| LegendEntry {
+        name: kind.name().to_owned(),
+        colour: match kind {
+            DeploymentKind::OneProcess => BLUE,
+            DeploymentKind::ProcessEach => LIGHT_BLUE,
+            DeploymentKind::JavaContainer => ORANGE,
+        },
+    };
+    let machine = &report.machine;
+    let debug = if report.is_debug_build { "debug build, " } else { "" };
+    let chart = Chart {
+        title:
+            "Brokers in one process and in a process each; less is better, bars from the least to the greatest round"
+                .into(),
+        legend: kinds.iter().map(legend_entry).collect(),
+        panels,
+        source: format!(
+            "{debug}{}, {} cores, revision {}, {}",
+            machine.cpu, machine.cores, report.revision, report.date
+        ),
+    };
+    chart.svg()
+}
+
+fn line_panel(
+    report: &Report,
+    kinds: &[DeploymentKind],
+    is_wanted: fn(Step) -> bool,
+    (metric, title, unit): (BenchMetric, &str, &'static str),
+) -> LinePanel {
+    let steps = report.steps(is_wanted);
+    let point = |kind, step| report.spread(kind, step, metric).map(|spread| (spread.median, spread.min, spread.max));
+    let name = |step: &Step| match step {
+        Step::Rate(number) | Step::Hosts(number) => number.to_string(),
+        Step::Full => "full".to_owned(),
+        Step::Alone => "alone".to_owned(),
+        Step::Beside => "beside".to_owned(),
+        Step::Death => "dies".to_owned(),
+    };
+    LinePanel {
+        title: title.to_owned(),
+        unit,
+        x_labels: steps.iter().map(name).collect(),
+        lines: kinds.iter().map(|kind| steps.iter().map(|step| point(*kind, *step)).collect()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::results::tests::{report, samples};
+    use super::*;
+
+    #[test]
+    fn each_deployment_has_its_curve() {
+        let rates = [(Step::Rate(500), [1.0, 2.0, 3.0]), (Step::Full, [4.0, 5.0, 6.0])];
+        let samples_of =
+            |kind| rates.iter().flat_map(move |(step, values)| samples(kind, *step, BenchMetric::P99Ms, values));
+        let svg = svg(&report(
+            samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessEach)).collect(),
+        ));
+        assert_eq!(svg.matches("<circle ").count(), 4, "{svg}");
+        assert_eq!(svg.matches(">500</text>").count(), 2, "below both panels of loads");
+        assert!(svg.contains("one process") && svg.ends_with("</svg>\n"));
+    }
+}

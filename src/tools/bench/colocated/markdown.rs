@@ -1,0 +1,262 @@
+//! The page: answers first, then every figure with its spread.
+
+use std::fmt::Write as _;
+
+use super::brokers::DeploymentKind;
+use super::results::{BenchMetric, Comparison, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Spread, Step};
+use crate::tools::bench::stats::format_number;
+
+/// A page of Markdown, which reads well in a terminal too.
+pub(super) fn render(report: &Report) -> String {
+    let Report { command, brokers, rounds, duration_s, date, revision, machine, .. } = report;
+    let mut text = format!(
+        "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: {rounds}, seconds of a load: {duration_s}, \
+         messages of 1 KiB.\n{}, {} cores, Linux {}, revision {revision}, {date}.\n\n",
+        machine.cpu, machine.cores, machine.kernel
+    );
+    if report.is_debug_build {
+        text += "**Measured with a debug build, whose figures say nothing about speed.**\n\n";
+    }
+    let answers = [
+        ("From which load on is one process better?", load_summary(report)),
+        ("How many brokers can it host?", capacity_summary(report)),
+        ("What does a busy neighbour cost?", neighbour_summary(report)),
+        ("How long are brokers away when a process dies?", crash_summary(report)),
+    ];
+    for (question, answer) in answers {
+        let _ = writeln!(text, "- **{question}** {answer}");
+    }
+    text += "\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the [raw figures](colocated.json).\n\n";
+    table(&mut text, report);
+    if !report.failures.is_empty() {
+        text += "\n## What went wrong\n\n";
+        report.failures.iter().for_each(|failure| text += &format!("- {failure}\n"));
+    }
+    let _ = write!(
+        text,
+        "\n## How to read it\n\n\
+         - A figure is the middle of its rounds, in brackets the least and the greatest. Two differ when no round of one lies among those of the \
+         other; otherwise there is no difference to see, and with fewer than {ROUNDS_MIN} rounds none can be told.\n\
+         - The first loads are for {brokers} brokers together. CPU is the servers' user and system time, the NameServer and the load generator left out, \
+         which share the machine. At a fixed rate a latency counts from when a send was due.\n\
+         - Memory is what the processes need together: a page that they share counts once (PSS).\n\
+         - Brokers are hosted while each gets its {HOSTED_RATE} messages a second through with a p99 of {HOSTED_P99_MS} ms at most.\n\
+         - A process dies by `kill -9` and is started again at once; its brokers are back when all of them take messages.\n"
+    );
+    if report.kinds().contains(&DeploymentKind::JavaContainer) {
+        text +=
+            "- Java's brokers had load until the CPU of a message stood still, after a million messages at least.\n";
+    }
+    text
+}
+
+/// Where one process is better in two figures.
+fn load_summary(report: &Report) -> String {
+    let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Full));
+    let better = |metric| {
+        let comparisons = steps.iter().filter_map(|step| Some((*step, report.compare_deployments(*step, metric)?)));
+        describe_break_even(&comparisons.collect::<Vec<_>>())
+    };
+    format!("By CPU {}. By p99 {}.", better(BenchMetric::CpuUsPerMessage), better(BenchMetric::P99Ms))
+}
+
+/// Of loads from low to high, with whether one process has less.
+fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
+    if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
+        return format!("nobody can tell from fewer than {ROUNDS_MIN} rounds");
+    }
+    let names = |wanted: Comparison| {
+        let steps =
+            comparisons.iter().filter(|(_, comparison)| *comparison == wanted).map(|(step, _)| load_name(*step));
+        steps.collect::<Vec<_>>().join(", ")
+    };
+    let first =
+        comparisons.iter().rposition(|(_, comparison)| *comparison != Comparison::Less).map_or(0, |last| last + 1);
+    let worse = names(Comparison::More);
+    let mut text = match comparisons.get(first) {
+        Some(_) if first == 0 => "at every load that was tried".to_owned(),
+        Some((step, _)) => format!("from {} on", load_name(*step)),
+        None if names(Comparison::Less).is_empty() && worse.is_empty() => {
+            "there is no difference at any load".to_owned()
+        }
+        None if names(Comparison::Less).is_empty() => "at no load".to_owned(),
+        None => format!("only at {}", names(Comparison::Less)),
+    };
+    if !worse.is_empty() {
+        let _ = write!(text, "; a process each is better at {worse}");
+    }
+    text
+}
+
+fn load_name(step: Step) -> String {
+    match step {
+        Step::Rate(rate) => format!("{rate} messages/s"),
+        Step::Full => "full load".to_owned(),
+        Step::Alone => "a broker alone".to_owned(),
+        Step::Beside => "beside a saturated one".to_owned(),
+        Step::Death => "a process dies".to_owned(),
+        Step::Hosts(brokers) => format!("{brokers} brokers"),
+    }
+}
+
+fn capacity_summary(report: &Report) -> String {
+    let native_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach]
+        .into_iter()
+        .filter(|kind| report.kinds().contains(kind));
+    let tried = report.steps(|step| matches!(step, Step::Hosts(_)));
+    let smallest = tried.first().map_or_else(String::new, |step| load_name(*step));
+    let describe = |kind: DeploymentKind| {
+        let (brokers, more_failed) = report.max_hosted_brokers(kind);
+        let Some(brokers) = brokers else {
+            return format!("{}: fewer than the {smallest} that were tried", kind.name());
+        };
+        let limit = if more_failed { "" } else { " or more" };
+        let metric = |metric| report.spread(kind, Step::Hosts(brokers), metric);
+        let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
+        let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
+            format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
+        });
+        format!("{}: {brokers}{limit}{usage}", kind.name())
+    };
+    format!("With {HOSTED_RATE} messages a second each, {}.", native_kinds.map(describe).collect::<Vec<_>>().join("; "))
+}
+
+fn neighbour_summary(report: &Report) -> String {
+    let describe = |kind: DeploymentKind| {
+        let p99 = |step| report.spread(kind, step, BenchMetric::P99Ms);
+        let (alone, beside) = p99(Step::Alone).zip(p99(Step::Beside))?;
+        Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
+    };
+    let costs: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
+    let comparison =
+        report.compare_deployments(Step::Beside, BenchMetric::P99Ms).map_or("", |comparison| match comparison {
+            Comparison::NoDifference => " Whether they share a process makes no difference.",
+            Comparison::Less => " One process is better.",
+            Comparison::More => " A process each is better.",
+            Comparison::Unknown => "",
+        });
+    format!("The p99 of a broker with a light load beside a saturated one, {}.{comparison}", costs.join("; "))
+}
+
+fn crash_summary(report: &Report) -> String {
+    let describe = |kind: DeploymentKind| {
+        let metric = |metric| Some(report.spread(kind, Step::Death, metric)?.median);
+        let (brokers, seconds) = (metric(BenchMetric::BrokersAway)?, metric(BenchMetric::AwayS)?);
+        Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
+    };
+    let away: Vec<String> = report.kinds().into_iter().filter_map(describe).collect();
+    format!("Killed and started again at once, {}.", away.join("; "))
+}
+
+/// A row for each figure of each step.
+fn table(text: &mut String, report: &Report) {
+    let kinds = report.kinds();
+    let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
+    let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));
+    let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
+    for step in report.steps(|_| true) {
+        for (metric, name, unit) in metrics_of(step) {
+            let cells: Vec<String> =
+                kinds.iter().map(|kind| report.spread(*kind, step, *metric).map_or("-".into(), cell)).collect();
+            let comparison = match report.compare_deployments(step, *metric) {
+                Some(Comparison::Less) => "less",
+                Some(Comparison::More) => "more",
+                Some(Comparison::NoDifference) => "no difference",
+                Some(Comparison::Unknown) | None => "-",
+            };
+            let _ = writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", load_name(step), cells.join(" | "));
+        }
+    }
+    let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed(*kind))).collect();
+    let _ = writeln!(text, "| requests that failed, all rounds together | {} | |", failed.join(" | "));
+}
+
+fn cell(spread: Spread) -> String {
+    match spread.rounds {
+        1 => format_number(spread.median),
+        _ => {
+            format!("{} ({} to {})", format_number(spread.median), format_number(spread.min), format_number(spread.max))
+        }
+    }
+}
+
+fn metrics_of(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
+    const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU of a message", ", us");
+    const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
+    const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
+    match step {
+        Step::Rate(_) => &[CPU, P99],
+        Step::Full => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
+        Step::Alone | Step::Beside => &[P99],
+        Step::Death => &[(BenchMetric::BrokersAway, "brokers away", ""), (BenchMetric::AwayS, "for", ", s")],
+        Step::Hosts(_) => &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::results::tests::{report, samples};
+    use super::*;
+
+    #[test]
+    fn the_summary_names_the_break_even_load() {
+        use Comparison::{Less, More, NoDifference, Unknown};
+        let check = |comparisons: [Comparison; 3], expected: &str| {
+            let steps = [Step::Rate(500), Step::Rate(2000), Step::Full];
+            assert_eq!(describe_break_even(&steps.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
+        };
+        check([Less, Less, Less], "at every load that was tried");
+        check([NoDifference, Less, Less], "from 2000 messages/s on");
+        check([More, NoDifference, Less], "from full load on; a process each is better at 500 messages/s");
+        check([NoDifference, NoDifference, NoDifference], "there is no difference at any load");
+        check([Less, NoDifference, NoDifference], "only at 500 messages/s");
+        check([NoDifference, NoDifference, More], "at no load; a process each is better at full load");
+        check([Less, Less, Unknown], "nobody can tell from fewer than 3 rounds");
+    }
+
+    #[test]
+    fn the_report_has_conclusions_and_every_metric_with_its_range() {
+        let both = |step, metric, one: [f64; 3], each: [f64; 3]| {
+            [
+                samples(DeploymentKind::OneProcess, step, metric, &one),
+                samples(DeploymentKind::ProcessEach, step, metric, &each),
+            ]
+            .concat()
+        };
+        let mut report = report(
+            [
+                both(Step::Rate(500), BenchMetric::CpuUsPerMessage, [10.0, 11.0, 12.0], [20.0, 21.0, 22.0]),
+                both(Step::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
+                both(Step::Full, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
+                both(Step::Alone, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
+                both(Step::Beside, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
+                both(Step::Death, BenchMetric::BrokersAway, [4.0; 3], [1.0; 3]),
+                both(Step::Death, BenchMetric::AwayS, [0.3; 3], [0.2; 3]),
+            ]
+            .concat(),
+        );
+        // Two figures of a step are of one sample.
+        report.samples.retain(|sample| sample.step != Step::Death);
+        for (kind, away, seconds) in [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessEach, 1.0, 0.2)] {
+            let mut samples = samples(kind, Step::Death, BenchMetric::BrokersAway, &[away; 3]);
+            for sample in &mut samples {
+                sample.figures.insert(BenchMetric::AwayS, seconds);
+            }
+            report.samples.extend(samples);
+        }
+        report.failures = vec!["round 2, one process: cannot start".into()];
+        let text = render(&report);
+        let expected_lines = [
+            "By CPU at every load that was tried. By p99 there is no difference at any load.",
+            "again at once, one process: 4 of 4 for 0.30 s; a process each: 1 of 4 for 0.20 s.",
+            "one process: 5.00 ms instead of 0.50; a process each: 4.00 ms instead of 0.50. A process each is better.",
+            "| 500 messages/s: CPU of a message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
+            "| 500 messages/s: p99, ms | 2.00 (1.00 to 3.00) | 3.00 (2.00 to 4.00) | no difference |",
+            "| requests that failed, all rounds together | 5 | 0 | |",
+            "- round 2, one process: cannot start",
+        ];
+        for line in expected_lines {
+            assert!(text.contains(line), "{line}\n{text}");
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! What came out: samples of single rounds, their middle and spread, and whether two of them differ.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::brokers::DeploymentKind;
+use crate::tools::bench::machine::Machine;
+use crate::tools::bench::stats::median;
+
+/// With fewer, two deployments that are the same would often seem different.
+pub(super) const ROUNDS_MIN: usize = 3;
+/// Of a broker among many, messages a second.
+pub(super) const HOSTED_RATE: u32 = 100;
+/// Brokers are hosted as long as their clients see no worse p99 than this.
+pub(super) const HOSTED_P99_MS: f64 = 20.0;
+/// And get so much of their load through.
+const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
+
+/// What was done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Step {
+    /// So many messages a second for all brokers together.
+    Rate(u32),
+    /// As many as they take.
+    Full,
+    /// A broker with a light load while the others have none.
+    Alone,
+    /// The same beside a saturated one.
+    Beside,
+    /// A process is killed and started again.
+    Death,
+    /// So many brokers, each with [`HOSTED_RATE`].
+    Hosts(u32),
+}
+
+/// What was counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum BenchMetric {
+    /// User and system time of the servers.
+    CpuUsPerMessage,
+    Cores,
+    P99Ms,
+    MessagesPerS,
+    /// What the servers need together: shared pages count once.
+    MemoryMib,
+    Failed,
+    ReadyS,
+    AwayS,
+    BrokersAway,
+}
+
+/// One step of one deployment in one round.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Sample {
+    pub(super) kind: DeploymentKind,
+    pub(super) round: u32,
+    pub(super) step: Step,
+    pub(super) figures: BTreeMap<BenchMetric, f64>,
+}
+
+/// All of it.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Report {
+    pub(super) date: String,
+    pub(super) revision: String,
+    pub(super) machine: Machine,
+    pub(super) is_debug_build: bool,
+    pub(super) command: String,
+    pub(super) brokers: u32,
+    pub(super) rounds: u32,
+    pub(super) duration_s: f64,
+    /// What broke off, and why.
+    pub(super) failures: Vec<String>,
+    pub(super) samples: Vec<Sample>,
+}
+
+/// A figure over all rounds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Spread {
+    pub(super) median: f64,
+    pub(super) min: f64,
+    pub(super) max: f64,
+    pub(super) rounds: usize,
+}
+
+/// One figure beside another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Less,
+    More,
+    NoDifference,
+    /// Too few rounds.
+    Unknown,
+}
+
+impl Spread {
+    pub(super) fn from_values(values: &[f64]) -> Option<Spread> {
+        Some(Spread {
+            median: median(values.to_vec())?,
+            min: values.iter().copied().fold(f64::INFINITY, f64::min),
+            max: values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+            rounds: values.len(),
+        })
+    }
+
+    /// They differ when all rounds of one are on the same side of all rounds of the other.
+    pub(super) fn compare(&self, other: &Spread) -> Comparison {
+        if self.rounds.min(other.rounds) < ROUNDS_MIN {
+            Comparison::Unknown
+        } else if self.max < other.min {
+            Comparison::Less
+        } else if self.min > other.max {
+            Comparison::More
+        } else {
+            Comparison::NoDifference
+        }
+    }
+}
+
+impl Report {
+    /// Those that were measured.
+    pub(super) fn kinds(&self) -> Vec<DeploymentKind> {
+        DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
+    }
+
+    /// In the order of the page, without repetitions.
+    pub(super) fn steps(&self, is_wanted: impl Fn(Step) -> bool) -> Vec<Step> {
+        let mut steps: Vec<Step> =
+            self.samples.iter().map(|sample| sample.step).filter(|step| is_wanted(*step)).collect();
+        steps.sort();
+        steps.dedup();
+        steps
+    }
+
+    fn values(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Vec<f64> {
+        let samples = self.samples.iter().filter(|sample| (sample.kind, sample.step) == (kind, step));
+        samples.filter_map(|sample| sample.figures.get(&metric).copied()).collect()
+    }
+
+    pub(super) fn spread(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Option<Spread> {
+        Spread::from_values(&self.values(kind, step, metric))
+    }
+
+    /// One process beside a process each.
+    pub(super) fn compare_deployments(&self, step: Step, metric: BenchMetric) -> Option<Comparison> {
+        let one = self.spread(DeploymentKind::OneProcess, step, metric)?;
+        Some(one.compare(&self.spread(DeploymentKind::ProcessEach, step, metric)?))
+    }
+
+    /// Of all rounds: one that failed is not to vanish behind those that did not.
+    pub(super) fn failed(&self, kind: DeploymentKind) -> f64 {
+        let samples = self.samples.iter().filter(|sample| sample.kind == kind);
+        samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
+    }
+
+    /// The greatest number of brokers that was hosted in every round, and whether more were tried.
+    pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
+        let rounds = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
+        let tried = self.steps(|step| matches!(step, Step::Hosts(_)) && rounds(step).next().is_some());
+        let works = |step: &&Step| rounds(**step).all(|sample| is_hosted(**step, &sample.figures));
+        let last = tried.iter().take_while(works).last();
+        (last.map(|step| if let Step::Hosts(brokers) = step { *brokers } else { 0 }), last != tried.last())
+    }
+}
+
+/// Whether clients of so many brokers were served well.
+pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
+    let Step::Hosts(brokers) = step else { return false };
+    let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
+    metric(BenchMetric::Failed) == 0.0
+        && metric(BenchMetric::P99Ms) <= HOSTED_P99_MS
+        && metric(BenchMetric::MessagesPerS) >= HOSTED_THROUGHPUT_SHARE * f64::from(brokers * HOSTED_RATE)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// One figure in several rounds.
+    pub(in crate::tools::bench::colocated) fn samples(
+        kind: DeploymentKind,
+        step: Step,
+        metric: BenchMetric,
+        values: &[f64],
+    ) -> Vec<Sample> {
+        let sample = |(round, value): (usize, &f64)| Sample {
+            kind,
+            round: u32::try_from(round).unwrap(),
+            step,
+            figures: [(metric, *value)].into(),
+        };
+        values.iter().enumerate().map(sample).collect()
+    }
+
+    pub(in crate::tools::bench::colocated) fn report(samples: Vec<Sample>) -> Report {
+        Report {
+            date: "2026-01-01T00:00:00+00:00".into(),
+            revision: "abc".into(),
+            machine: Machine { cpu: "c".into(), cores: 2, kernel: "k".into() },
+            is_debug_build: false,
+            command: "mqcontainer bench colocated".into(),
+            brokers: 4,
+            rounds: 3,
+            duration_s: 1.5,
+            failures: Vec::new(),
+            samples,
+        }
+    }
+
+    #[test]
+    fn overlapping_ranges_count_as_no_difference() {
+        let check = |one: &[f64], other: &[f64], expected| {
+            assert_eq!(
+                Spread::from_values(one).unwrap().compare(&Spread::from_values(other).unwrap()),
+                expected,
+                "{one:?} {other:?}"
+            );
+        };
+        check(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Comparison::Less);
+        check(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Comparison::More);
+        check(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NoDifference);
+        check(&[1.0, 2.0], &[4.0, 5.0, 6.0], Comparison::Unknown);
+        assert_eq!(Spread::from_values(&[]), None);
+        let spread = Spread::from_values(&[3.0, 1.0, 2.0]).unwrap();
+        assert_eq!(spread, Spread { median: 2.0, min: 1.0, max: 3.0, rounds: 3 });
+    }
+
+    #[test]
+    fn one_failed_round_of_three_is_a_failure() {
+        let report = report(samples(DeploymentKind::OneProcess, Step::Full, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
+        assert!((report.failed(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
+    }
+
+    #[test]
+    fn brokers_count_as_hosted_only_if_every_round_meets_the_limits() {
+        let hosts = |brokers, p99: f64| Sample {
+            kind: DeploymentKind::OneProcess,
+            round: 0,
+            step: Step::Hosts(brokers),
+            figures: [
+                (BenchMetric::Failed, 0.0),
+                (BenchMetric::P99Ms, p99),
+                (BenchMetric::MessagesPerS, f64::from(brokers * HOSTED_RATE)),
+            ]
+            .into(),
+        };
+        let hosted = |samples: Vec<Sample>| report(samples).max_hosted_brokers(DeploymentKind::OneProcess);
+        assert_eq!(hosted(vec![hosts(8, 1.0), hosts(32, 2.0)]), (Some(32), false));
+        assert_eq!(hosted(vec![hosts(8, 1.0), hosts(32, 2.0), hosts(32, 21.0)]), (Some(8), true));
+        assert_eq!(hosted(vec![hosts(8, 21.0)]), (None, true));
+    }
+}

@@ -1,0 +1,61 @@
+//! When a server is warm: Java compiles its code while it runs, and a message costs it many times as much before.
+
+use std::time::Duration;
+
+/// Fewer do not make Java's compilers look at all that a message passes.
+const MESSAGES_MIN: u64 = 1_000_000;
+/// Seconds that are compared with as many before them; CPU is counted in ticks of 10 ms, and collections of garbage come now and then.
+const WINDOW_SECONDS: usize = 8;
+/// CPU a message stands still when it falls by less than this share from window to window.
+const CPU_DROP_THRESHOLD: f64 = 0.03;
+
+/// One look a second.
+#[derive(Debug, Default)]
+pub(super) struct SteadyStateDetector(Vec<(u64, Duration)>);
+
+impl SteadyStateDetector {
+    /// Since the start of the load: messages, and the server's CPU time.
+    pub(super) fn record(&mut self, messages: u64, cpu: Duration) {
+        self.0.push((messages, cpu));
+    }
+
+    /// Whether the CPU that a message costs has stopped falling.
+    pub(super) fn is_steady(&self) -> bool {
+        let Some(&(messages, _)) = self.0.last() else { return false };
+        let window = |end: usize| {
+            let ((from, cpu_from), (to, cpu_to)) = (self.0.get(end.checked_sub(WINDOW_SECONDS)?)?, self.0.get(end)?);
+            #[expect(clippy::cast_precision_loss, reason = "messages of some seconds")]
+            let messages = to.checked_sub(*from).filter(|messages| *messages > 0)? as f64;
+            Some(cpu_to.saturating_sub(*cpu_from).as_secs_f64() / messages)
+        };
+        let last = self.0.len() - 1;
+        let (now, before) = (window(last), last.checked_sub(WINDOW_SECONDS).and_then(window));
+        messages >= MESSAGES_MIN
+            && now.zip(before).is_some_and(|(now, before)| now >= before * (1.0 - CPU_DROP_THRESHOLD))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seconds until a server is warm that takes so many messages a second, each for the CPU of that second.
+    fn seconds_until_steady(per_second: u64, cpu_us: impl Fn(u64) -> f64) -> Option<u64> {
+        let (mut detector, mut cpu) = (SteadyStateDetector::default(), Duration::ZERO);
+        (1..=1_000).find(|second| {
+            cpu += Duration::from_secs_f64(cpu_us(*second) * per_second as f64 / 1e6);
+            detector.record(second * per_second, cpu);
+            detector.is_steady()
+        })
+    }
+
+    #[test]
+    fn steady_state_needs_stable_cpu_and_a_million_messages() {
+        assert_eq!(seconds_until_steady(100_000, |_| 10.0), Some(17), "two windows");
+        assert_eq!(seconds_until_steady(10_000, |_| 10.0), Some(100), "a million messages");
+        let compiling = |second: u64| if second < 120 { 300.0 - 2.0 * second as f64 } else { 60.0 };
+        let warm = seconds_until_steady(20_000, compiling).unwrap();
+        assert!((120..140).contains(&warm), "{warm}");
+        assert_eq!(seconds_until_steady(0, |_| 0.0), None);
+    }
+}

@@ -1,0 +1,147 @@
+//! The parts of the way alone: codec, append, follow, pull. One thread and nothing beside it, so the counts are exact and the same on
+//! every machine.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use dhat::HeapStats;
+use mqcontainer::env::{Disk, SystemDisk};
+use mqcontainer::protocol::command::{Command, ExtFields};
+use mqcontainer::protocol::frame;
+use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
+use mqcontainer::store::{Append, NewMessage, Progress, ReadMode, ReadRequest, Store};
+
+use crate::support;
+use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, WARM_UP_ROUNDS};
+
+const QUEUES: usize = 8;
+const PULL_BATCH: usize = 32;
+
+/// A part, what it took for a message, and the most it may take: allocations and allocated bytes.
+pub struct StageCost {
+    pub name: &'static str,
+    pub measured: (f64, f64),
+    pub budget: (f64, f64),
+}
+
+/// What `work` allocates for each of its messages, after it was done often enough for tables to have their size.
+pub fn measure_stage(
+    name: &'static str,
+    budget: (f64, f64),
+    messages: usize,
+    mut work: impl FnMut() -> Allocations,
+) -> StageCost {
+    for _ in 0..WARM_UP_ROUNDS {
+        work();
+    }
+    let sum = (0..ROUNDS).map(|_| work()).fold((0, 0), |sum, allocated| (sum.0 + allocated.0, sum.1 + allocated.1));
+    let per_message = |sum: u64| sum as f64 / (ROUNDS * messages) as f64;
+    StageCost { name, measured: (per_message(sum.0), per_message(sum.1)), budget }
+}
+
+/// Allocations and their bytes.
+type Allocations = (u64, u64);
+
+pub fn allocated<T>(work: impl FnOnce() -> T) -> (Allocations, T) {
+    let before = HeapStats::get();
+    let result = work();
+    let after = HeapStats::get();
+    ((after.total_blocks - before.total_blocks, after.total_bytes - before.total_bytes), result)
+}
+
+pub fn measure() -> Vec<StageCost> {
+    let dir = tempfile::tempdir().unwrap();
+    let mut stages = vec![decode_send()];
+    stages.extend(store_stages(&dir.path().join("one"), 1));
+    stages.extend(store_stages(&dir.path().join("many"), PULL_BATCH));
+    stages.extend(super::turn::measure(dir.path()));
+    // Last, for it may allocate nothing: the thread that has started this test is at rest by now.
+    stages.push(encode_response());
+    stages
+}
+
+fn decode_send() -> StageCost {
+    let request =
+        frame::encode_to_bytes(&support::send_command(TOPIC, Some(PROPERTIES), vec![b'x'; BODY_BYTES].into()));
+    measure_stage("codec: a send is read", (3.3, 1_100.0), 1, || {
+        let mut input = BytesMut::from(&request[..]);
+        allocated(|| frame::decode(&mut input).unwrap().unwrap()).0
+    })
+}
+
+fn encode_response() -> StageCost {
+    let mut ext = ExtFields::default();
+    for (name, value) in [("msgId", "7F00000100002A9F0000000000000102"), ("queueId", "3"), ("queueOffset", "12345678")]
+    {
+        ext.set(name, value);
+    }
+    let response = Command { ext, ..Command::default() };
+    let mut out = BytesMut::with_capacity(4096);
+    measure_stage("codec: an answer is written", (0.0, 0.0), 1, || {
+        out.clear();
+        allocated(|| frame::encode_head(&response, &mut out)).0
+    })
+}
+
+/// Appends so many messages at a time, follows them, then reads them back.
+fn store_stages(root: &Path, batch: usize) -> Vec<StageCost> {
+    let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+    let mut store =
+        Store::open(support::store::options(root, "").unwrap(), disk, Now::default(), &Progress::default()).unwrap();
+    let names = if batch == 1 {
+        ["append: one message", "follow: one message"]
+    } else {
+        ["append: 32 together", "follow: 32 together"]
+    };
+    let budget = if batch == 1 { [(6.6, 1_900.0), (0.1, 340.0)] } else { [(0.45, 1_450.0), (0.1, 340.0)] };
+    let (mut arrivals, mut index) = (Vec::new(), 0);
+    let append = measure_stage(names[0], budget[0], batch, || {
+        let messages: Vec<Append> =
+            (index..index + batch).map(|index| Append { messages: [message(index)].into() }).collect();
+        index += batch;
+        let (allocated, results) = allocated(|| store.append(&messages, Millis(1_700_000_000_000)));
+        assert!(results.iter().all(Result::is_ok));
+        store.reput(&mut arrivals);
+        arrivals.clear();
+        allocated
+    });
+    let reput = measure_stage(names[1], budget[1], batch, || {
+        let messages: Vec<Append> =
+            (index..index + batch).map(|index| Append { messages: [message(index)].into() }).collect();
+        index += batch;
+        store.append(&messages, Millis(1_700_000_000_000));
+        let allocated = allocated(|| store.reput(&mut arrivals)).0;
+        arrivals.clear();
+        allocated
+    });
+    let mut stages = vec![append, reput];
+    if batch > 1 {
+        stages.push(pull_stage(&store));
+    }
+    stages
+}
+
+/// From a topic with eight queues, as producers leave it.
+fn pull_stage(store: &Store) -> StageCost {
+    let view = store.view();
+    let request = |from| ReadRequest {
+        topic: TOPIC,
+        queue: QueueId(0),
+        from: QueueOffset(from),
+        max_messages: PULL_BATCH,
+        max_bytes: 1 << 20,
+        filter: None,
+    };
+    let mut from = 0;
+    measure_stage("pull: 32 messages of one of 8 queues", (0.25, 1_450.0), PULL_BATCH, || {
+        from = (from + 1) % 64;
+        let (allocated, read) = allocated(|| view.read(&request(from), ReadMode::CacheOnly).unwrap());
+        assert_eq!(read.messages.len(), PULL_BATCH);
+        allocated
+    })
+}
+
+fn message(index: usize) -> NewMessage {
+    support::store::message(TOPIC, (index % QUEUES) as i32, Bytes::from_static(PROPERTIES.as_bytes()))
+}

@@ -1,0 +1,89 @@
+//! Whoever reads the log may go away, stand still, or have no room: the program goes on, and ends when it is told to.
+
+use std::io::{BufRead, BufReader, PipeReader};
+
+use mqcontainer::protocol::codes::response;
+use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
+use mqcontainer::protocol::frame;
+use rustix::process::Signal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::hostile::setup::SmallContainer;
+use crate::support::process::Process;
+use crate::support::{Outcome, Peer, get};
+
+/// More than a pipe and the queue of the log hold.
+const LINES: usize = 20_000;
+
+fn start(setup: &SmallContainer) -> Outcome<(Process, PipeReader)> {
+    let (reader, writer) = std::io::pipe()?;
+    Ok((Process::start(setup.command("", "debug").stderr(writer))?, reader))
+}
+
+/// Makes the program log many lines: each answer that it has not asked for is one.
+pub async fn flood_log(setup: &SmallContainer) -> Outcome<()> {
+    let response = Command { code: response::SUCCESS, flag: FLAG_RESPONSE, ..Command::default() };
+    let mut frames = frame::encode_to_bytes(&response).repeat(LINES);
+    // A request that nobody knows, answered when all before it were read.
+    frames.extend_from_slice(&frame::encode_to_bytes(&Command { code: 9999, ..Command::default() }));
+    let mut stream = TcpStream::connect(&setup.brokers[0]).await?;
+    stream.write_all(&frames).await?;
+    stream.read_u32().await?;
+    Ok(())
+}
+
+async fn assert_serving(setup: &SmallContainer) -> Outcome<()> {
+    Peer::new().send(&setup.brokers[0], "T", "x").await?;
+    assert_eq!(get(setup.http, "/livez").await?.0, 200);
+    Ok(())
+}
+
+#[tokio::test]
+async fn closed_stderr_does_not_stop_the_process() -> Outcome<()> {
+    let setup = SmallContainer::new("", "")?;
+    let (process, reader) = start(&setup)?;
+    drop(reader);
+    flood_log(&setup).await?;
+    assert_serving(&setup).await?;
+    process.stop()
+}
+
+#[tokio::test]
+async fn stalled_stderr_reader_does_not_block_the_process() -> Outcome<()> {
+    let setup = SmallContainer::new("", "")?;
+    let (process, reader) = start(&setup)?;
+    flood_log(&setup).await?;
+    assert_serving(&setup).await?;
+    // It reads on, and hears that it has missed something.
+    let mut lines = BufReader::new(reader).lines();
+    let missing = lines.find(|line| line.as_ref().is_ok_and(|line| line.contains("lines are missing here")));
+    assert!(missing.is_some(), "the log has ended");
+    flood_log(&setup).await?;
+    process.stop()
+}
+
+#[tokio::test]
+async fn log_file_is_rotated_when_full() -> Outcome<()> {
+    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\nsize = \"1MiB\"\nfiles = 3\n", "")?;
+    let text = setup.read("container.toml")?.replace("FOLDER", &setup.file("").display().to_string());
+    std::fs::write(setup.file("container.toml"), text)?;
+    let (process, reader) = start(&setup)?;
+    while !setup.file("logs/mq.log.2").exists() {
+        flood_log(&setup).await?;
+    }
+    process.signal(Signal::TERM)?;
+    assert!(process.ended()?.success());
+    let stderr_lines: Vec<_> = BufReader::new(reader).lines().collect();
+    assert!(stderr_lines.is_empty(), "{stderr_lines:?}");
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(setup.file("logs"))? {
+        let entry = entry?;
+        assert!(entry.metadata()?.len() <= 1 << 20, "{entry:?}");
+        names.push(entry.file_name().into_string().unwrap_or_default());
+    }
+    names.sort();
+    assert_eq!(names, ["mq.log", "mq.log.1", "mq.log.2"]);
+    assert!(setup.read("logs/mq.log")?.ends_with("\n"));
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! However the program is asked to end, it saves all that can be saved, and says what could not be.
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use rustix::process::Signal;
+
+use crate::hostile::setup::SmallContainer;
+use crate::support::process::Process;
+use crate::support::{Outcome, Peer};
+
+/// Saved by nothing but an ordered stop.
+const RARE_OFFSET_FLUSH: &str = "flushConsumerOffsetInterval = \"1h\"\n";
+
+/// A message, and a consumer that has read it.
+async fn consume(peer: &Peer, broker: &str) -> Outcome<()> {
+    peer.send(broker, "T", "x").await?;
+    let mut commit = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
+    for (field, value) in [("consumerGroup", "readers"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")] {
+        commit.ext.set(field, value);
+    }
+    peer.call(broker, commit).await?;
+    Ok(())
+}
+
+fn start(setup: &SmallContainer, shell_prefix: &str) -> Outcome<Process> {
+    let log = std::fs::File::create(setup.file("log"))?;
+    Process::start(setup.command(shell_prefix, "info").stderr(log))
+}
+
+#[tokio::test]
+async fn sighup_causes_graceful_shutdown() -> Outcome<()> {
+    let setup = SmallContainer::new("", RARE_OFFSET_FLUSH)?;
+    let process = start(&setup, "")?;
+    consume(&Peer::new(), &setup.brokers[0]).await?;
+    process.signal(Signal::HUP)?;
+    assert!(process.ended()?.success());
+    assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));
+    assert!(!setup.file("first/abort").exists());
+    Ok(())
+}
+
+/// `nohup` ignores SIGHUP for the program; and who is used to a JVM asks with SIGQUIT for its threads.
+#[tokio::test]
+async fn ignored_sighup_and_sigquit_do_not_stop_the_process() -> Outcome<()> {
+    let setup = SmallContainer::new("", "")?;
+    let process = start(&setup, "trap '' HUP; ")?;
+    for signal in [Signal::HUP, Signal::QUIT] {
+        process.signal(signal)?;
+        Peer::new().send(&setup.brokers[0], "T", "x").await?;
+    }
+    process.stop()
+}
+
+#[tokio::test]
+async fn failure_to_save_one_file_does_not_prevent_saving_the_others() -> Outcome<()> {
+    let setup = SmallContainer::new("", RARE_OFFSET_FLUSH)?;
+    let process = start(&setup, "")?;
+    consume(&Peer::new(), &setup.brokers[0]).await?;
+    // New content is written beside the file first.
+    std::fs::create_dir(setup.file("first/config/topics.json.new"))?;
+    process.signal(Signal::TERM)?;
+    assert_eq!(process.ended()?.code(), Some(3));
+    let log = setup.read("log")?;
+    assert!(log.contains("not saved: DefaultCluster_first_0: topics.json: "), "{log}");
+    assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));
+    assert!(!setup.file("first/abort").exists(), "the log was not closed");
+    Ok(())
+}

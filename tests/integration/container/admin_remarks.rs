@@ -1,0 +1,130 @@
+//! What an operator is told who adds and removes brokers: which one it was, and how long that holds.
+
+use mqcontainer::protocol::command::Command;
+use serde_json::Value;
+
+use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, member_tables, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> Outcome<()> {
+    let running = Running::start(&broker_table("a", free_port())).await?;
+    let (peer, conf) = (Peer::new(), running.file("b.conf"));
+    std::fs::write(&conf, java_conf("b", free_port(), &running.file("store-b")))?;
+    let file = running.file("container.toml").display().to_string();
+    let line = configuration(running.folder.path(), 1, 2, "").lines().count() + 1;
+
+    let check = |response: Command, parts: &[&str]| {
+        let remark = response.remark.unwrap_or_default();
+        assert!(response.code == 0 && parts.iter().all(|part| remark.contains(part)), "{remark}");
+    };
+    let include = format!("include = \"{}\" to {file}", conf.display());
+    let temporary_hint = "only until the container's next start";
+    check(peer.add_broker(&running.admin, &conf).await?, &["DefaultCluster_b_0 added", temporary_hint, &include]);
+    check(peer.remove_broker(&running.admin, "b").await?, &["DefaultCluster_b_0 removed", "does not come back"]);
+    let table = format!("take the table [[broker]] away at {file}:{line}");
+    check(peer.remove_broker(&running.admin, "a").await?, &["DefaultCluster_a_0 removed", temporary_hint, &table]);
+
+    // Another broker of that name is no reason to say that it lasts.
+    let other = running.file("a.conf");
+    std::fs::write(&other, java_conf("a", free_port(), &running.file("another")))?;
+    let replaced_hint =
+        format!("starts the one of {file}:{line} instead, with the messages in {}", running.file("a").display());
+    let fix_hint =
+        format!("leave only the line include = \"{}\" in the table [[broker]] at {file}:{line}", other.display());
+    check(peer.add_broker(&running.admin, &other).await?, &[temporary_hint, &replaced_hint, &fix_hint]);
+    let returns_hint = format!("brings it back with the messages in {}", running.file("a").display());
+    check(peer.remove_broker(&running.admin, "a").await?, &[temporary_hint, &returns_hint, &table]);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remark_reflects_the_current_config_file() -> Outcome<()> {
+    let running = Running::start("").await?;
+    let (peer, conf) = (Peer::new(), running.file("b.conf"));
+    std::fs::write(&conf, java_conf("b", free_port(), &running.file("store-b")))?;
+    let remark = |response: Command| response.remark.unwrap_or_default();
+    let added = remark(peer.add_broker(&running.admin, &conf).await?);
+    assert!(added.contains("only until the container's next start"), "{added}");
+
+    // The operator does what the answer says.
+    let table = format!("[[broker]]\ninclude = \"{}\"\n", conf.display());
+    std::fs::write(
+        running.file("container.toml"),
+        configuration(running.folder.path(), free_port(), free_port(), &table),
+    )?;
+    let removed = remark(peer.remove_broker(&running.admin, "b").await?);
+    assert!(removed.contains("brings it back with the messages it has now"), "{removed}");
+    let added = remark(peer.add_broker(&running.admin, &conf).await?);
+    assert!(added.contains("it is there after the container's next start too"), "{added}");
+    running.stop().await;
+    Ok(())
+}
+
+/// The members of the group in a container: name, number, and the id for clients.
+async fn members(running: &Running) -> Outcome<Vec<(String, i64, i64)>> {
+    let body: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
+    let member = |broker: &Value| {
+        let dledger = &broker["dledger"];
+        Some((dledger["member"].as_str()?.to_owned(), broker["id"].as_i64()?, dledger["id_for_clients"].as_i64()?))
+    };
+    Ok(body["brokers"].as_array().ok_or("no list")?.iter().filter_map(member).collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id() -> Outcome<()> {
+    let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
+    let ports = [free_port(), free_port(), free_port()];
+    let mut containers = Vec::new();
+    for number in 0..3 {
+        let (dir, own_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
+        let table = member_tables("g", &ports, dir.path()).swap_remove(number);
+        let text = configuration(dir.path(), own_ports.0, own_ports.1, &table);
+        let text =
+            text.replacen("[container]", &format!("[container]\nnamesrvAddr = \"{}\"", namesrv_container.namesrv), 1);
+        containers.push(Running::from_text(dir, &text, own_ports, |env| env).await?);
+    }
+    until("one leads, and all know it", || async {
+        let mut leaders = 0;
+        for container in &containers {
+            let listed = members(container).await.unwrap_or_default();
+            leaders += listed.iter().filter(|(_, _, id)| *id == 0).count();
+        }
+        let route = peer.route_data(&namesrv_container.namesrv, "TBW102").await;
+        leaders == 1 && route.is_ok_and(|route| route.broker_datas.iter().any(|group| group.broker_addrs.len() == 3))
+    })
+    .await;
+    // First a follower, by the id that `mqadmin clusterList` shows; then the leader, which clients see under 0.
+    containers.sort_by_key(|container| container.admin.clone());
+    let mut listed = Vec::new();
+    for container in &containers {
+        listed.push((members(container).await?.remove(0), container));
+    }
+    listed.sort_by_key(|((_, _, id), _)| std::cmp::Reverse(*id));
+    let ((name, number, id), container) = &listed[0];
+    assert_eq!((name.as_str(), *id), (format!("n{number}").as_str(), number + 1));
+    let series = container.page("/metrics").await?.1;
+    assert!(
+        series
+            .lines()
+            .any(|line| line.starts_with("mqcontainer_raft_term{") && line.contains(&format!("member=\"{name}\"")))
+    );
+    let unknown_id = peer.remove_broker_id(&container.admin, "g", 7).await?;
+    let remark = unknown_id.remark.unwrap_or_default();
+    assert!(
+        unknown_id.code == 211 && remark.starts_with("Broker not exist") && remark.contains(&format!("({name})")),
+        "{remark}"
+    );
+    let removed = peer.remove_broker_id(&container.admin, "g", *id).await?;
+    let remark = removed.remark.unwrap_or_default();
+    assert!(removed.code == 0 && remark.contains(&format!("DefaultCluster_g_{number} ({name}) removed")), "{remark}");
+    assert_eq!(members(container).await?, []);
+    let ((name, number, _), container) = &listed[2];
+    let removed = peer.remove_broker_id(&container.admin, "g", *number).await?;
+    assert!(removed.remark.unwrap_or_default().contains(&format!("({name}) removed")), "its number means it as well");
+    for container in containers {
+        container.stop().await;
+    }
+    namesrv_container.stop().await;
+    Ok(())
+}

@@ -1,0 +1,494 @@
+//! Brokers under a Controller, as operators meet them: stops, dead disks, a Controller that is away, and older groups that are converted.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer::env::Env;
+use mqcontainer::protocol::body::epochs::EpochEntryCache;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer::protocol::{json, message_id};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::child::Child;
+use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::{
+    DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, member_tables, pull_command,
+    send_command, until,
+};
+
+const TOPIC: &str = "Switched";
+
+/// With this, whoever waits for a master's lease to end fails the test.
+pub const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
+
+/// A message waits until the slaves have synced its topic, which may take seconds.
+const SLOW_SLAVES: &str = "slaveTimeout = 20000\n";
+
+fn controller_table(dir: &Path, port: u16) -> String {
+    format!(
+        "[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{port}\"\ncontrollerStorePath = \"{}\"\n",
+        dir.display()
+    )
+}
+
+/// The broker of `g` in folder `g-number`, on a new port.
+fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
+    let store = format!("storePathRootDir = \"{}/g-{number}\"", dir.display());
+    format!("{}brokerId = {number}\n{store}\nslaveReadEnable = true\n{extra_config}", broker_table("g", free_port()))
+}
+
+fn replica_tables(dir: &Path, controller: u16, count: usize, extra_config: &str) -> String {
+    let extra_config = format!(
+        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\nallAckInSyncStateSet = true\n{extra_config}"
+    );
+    (0..count).map(|number| replica_table(dir, number, &extra_config)).collect()
+}
+
+/// A Controller and its replicas.
+pub fn group_tables(dir: &Path, count: usize, extra_config: &str) -> String {
+    let port = free_port();
+    controller_table(dir, port) + &replica_tables(dir, port, count, extra_config)
+}
+
+pub async fn start(dir: TempDir, tables: impl FnOnce(&Path) -> String) -> Outcome<Running> {
+    let tables = tables(dir.path());
+    let running = Running::start_in(dir, &tables, |env| env).await?;
+    until_ready(&running).await;
+    Ok(running)
+}
+
+/// A group whose replica number 0 has a disk that can be made to misbehave.
+async fn start_faulty(count: usize, extra_config: &str) -> Outcome<(Running, Arc<Faults>)> {
+    let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
+    let disk = FaultyDisk { dir: dir.path().join("g-0"), faults: Arc::clone(&faults) };
+    let tables = group_tables(dir.path(), count, extra_config);
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    // As in the program: an append that hangs may have the thread that looks at sockets and timers.
+    running.env.tasks.start_spare_worker();
+    Ok((running, faults))
+}
+
+async fn until_ready(running: &Running) {
+    until("all are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+}
+
+/// A replica: its number in the container, its address, and what it is.
+pub type ReplicaInfo = (i64, String, ReplicaStatus);
+
+async fn find_replica(running: &Running, is_wanted: impl Fn(&ReplicaInfo) -> bool) -> ReplicaInfo {
+    let found = std::cell::RefCell::new(None);
+    until("there is such a replica", || async {
+        let brokers = running.container.brokers().into_iter();
+        let mut replicas =
+            brokers.filter_map(|broker| Some((broker.identity.id.0, broker.endpoint.clone(), broker.replica()?)));
+        found.replace(replicas.find(&is_wanted));
+        found.borrow().is_some()
+    })
+    .await;
+    found.take().unwrap()
+}
+
+pub async fn find_in_role(running: &Running, role: ReplicaRole) -> ReplicaInfo {
+    find_replica(running, |(.., status)| status.role == role).await
+}
+
+/// To whom the NameServer names, until that works.
+async fn send(running: &Running, body: &str) {
+    let peer = Peer::new();
+    until("a master takes the message", || async {
+        let Some((_, master)) = peer.route(&running.namesrv, "TBW102").await.unwrap_or_default().pop() else {
+            return false;
+        };
+        peer.send(&master, TOPIC, body).await.is_ok()
+    })
+    .await;
+}
+
+/// What was sent again after a lost answer may be there twice.
+async fn until_all_replicas_have(running: &Running, bodies: &[&str]) {
+    let peer = Peer::new();
+    for broker in running.container.brokers() {
+        until(&format!("{} has {bodies:?}", broker.display_name()), || async {
+            let mut stored = peer.pull(&broker.endpoint, TOPIC, Default::default()).await.unwrap_or_default();
+            stored.dedup();
+            stored == bodies
+        })
+        .await;
+    }
+}
+
+fn command(code: i32, fields: &[(&'static str, &str)]) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
+    command
+}
+
+async fn epochs(address: &str) -> Outcome<EpochEntryCache> {
+    let response = Peer::new().call(address, command(request::GET_BROKER_EPOCH_CACHE, &[])).await?;
+    Ok(json::from_java(&response.body.to_bytes())?)
+}
+
+/// Makes that one master of a group that is whole.
+async fn elect(running: &Running, number: i64) -> Outcome<ReplicaInfo> {
+    until_ready(running).await;
+    designate(running, number).await
+}
+
+/// `mqadmin electMaster`, unless that one is master.
+async fn designate(running: &Running, number: i64) -> Outcome<ReplicaInfo> {
+    let (.., status) = find_replica(running, |found| found.0 == number && found.2.controller.is_some()).await;
+    let id = status.id.unwrap().to_string();
+    let fields =
+        [("clusterName", "DefaultCluster"), ("brokerName", "g"), ("brokerId", &id), ("designateElect", "true")];
+    let (peer, controller) = (Peer::new(), status.controller.unwrap());
+    // On a busy machine a slave that is late after an election leaves the set for a moment.
+    until("the Controller elects it", || async {
+        let response = peer.ask(&controller, command(request::CONTROLLER_ELECT_MASTER, &fields)).await;
+        matches!(response.unwrap().code, response::SUCCESS | response::CONTROLLER_MASTER_STILL_EXIST)
+    })
+    .await;
+    Ok(find_replica(running, |(found, _, status)| *found == number && status.role == ReplicaRole::Master).await)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_master_hands_over_topics_groups_offsets_and_scheduled_messages() -> Outcome<()> {
+    let extra_config = format!("{NO_TIMEOUT}{SLOW_SLAVES}");
+    let running =
+        start(tempfile::tempdir()?, |dir| group_tables(dir, 3, &extra_config) + "asyncLearner = true\n").await?;
+    find_replica(&running, |(.., status)| status.role == ReplicaRole::Master && status.sync_state_set.len() >= 2).await;
+    let (peer, (old, address, before)) = (Peer::new(), find_in_role(&running, ReplicaRole::Master).await);
+    assert_eq!(before.sync_state_set.len(), 2, "the learner stays out");
+    send(&running, "before").await;
+    let group = br#"{"groupName":"readers","retryMaxTimes":7}"#.to_vec().into();
+    peer.call(&address, Command { body: group, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) }).await?;
+    let scheduled = [("Level", "DELAY\u{1}1\u{2}"), ("Timer", "TIMER_DELAY_SEC\u{1}2\u{2}")];
+    for (topic, property) in scheduled {
+        peer.call(&address, send_command(topic, Some(property), "later".into())).await?;
+    }
+    let offset_fields = [("consumerGroup", "readers"), ("topic", TOPIC), ("queueId", "0"), ("commitOffset", "1")];
+    peer.call(&address, command(request::UPDATE_CONSUMER_OFFSET, &offset_fields)).await?;
+    let beyond_end_fields = [("consumerGroup", "readers"), ("topic", TOPIC), ("queueId", "1"), ("commitOffset", "9")];
+    peer.call(&address, command(request::UPDATE_CONSUMER_OFFSET, &beyond_end_fields)).await?;
+
+    assert_eq!(peer.remove_broker_id(&running.admin, "g", old).await?.code, response::SUCCESS);
+    let (new, address, after) = find_in_role(&running, ReplicaRole::Master).await;
+    assert_eq!((new, after.epoch.0), (1 - old, before.epoch.0 + 1));
+    assert_eq!(
+        peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &offset_fields)).await?.ext.get("offset"),
+        Some("1")
+    );
+    let clamped = peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &beyond_end_fields)).await?;
+    assert_eq!(clamped.ext.get("offset"), Some("0"), "an offset beyond its queue would pass new messages over");
+    let group = peer.call(&address, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")])).await?;
+    assert_eq!(serde_json::from_slice::<Value>(&group.body.to_bytes())?["retryMaxTimes"], 7);
+    // Whatever came twice would stand before one that is sent now.
+    for (topic, property) in scheduled {
+        peer.pull_all(&address, topic, 1).await?;
+        peer.call(&address, send_command(topic, Some(property), "last".into())).await?;
+    }
+    for (topic, _) in scheduled {
+        assert_eq!(peer.pull_all(&address, topic, 2).await?, ["later", "last"]);
+    }
+    send(&running, "after").await;
+    until_all_replicas_have(&running, &["before", "after"]).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_transaction_and_a_popped_message_survive_a_failover() -> Outcome<()> {
+    let extra_config = format!("{NO_TIMEOUT}{SLOW_SLAVES}");
+    let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, &extra_config)).await?;
+    let (peer, (old, address, _)) = (Peer::new(), find_in_role(&running, ReplicaRole::Master).await);
+    let pop = async |address: &str| {
+        let fields = [
+            ("consumerGroup", "readers"),
+            ("topic", TOPIC),
+            ("queueId", "0"),
+            ("maxMsgNums", "8"),
+            ("invisibleTime", "600000"),
+        ];
+        let response = peer.call(address, command(request::POP_MESSAGE, &fields)).await.unwrap_or_default();
+        records(&response.body.to_bytes(), BodyCrc::Check)
+            .map(|record| record.unwrap().body.to_vec())
+            .collect::<Vec<_>>()
+    };
+    peer.send(&address, TOPIC, "popped").await?;
+    until("it is popped", || async { pop(&address).await == [b"popped"] }).await;
+    let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}K\u{2}";
+    let half = peer.call(&address, send_command(TOPIC, Some(properties), "committed".into())).await?;
+    let log_offset = message_id::decode(half.ext.get("msgId").unwrap()).unwrap().1.to_string();
+
+    let (_, address, _) = elect(&running, 1 - old).await?;
+    let end_fields = [
+        ("producerGroup", "examples"),
+        ("tranStateTableOffset", "0"),
+        ("commitLogOffset", &log_offset),
+        ("commitOrRollback", "8"),
+        ("msgId", "K"),
+    ];
+    until("it is committed", || async {
+        peer.call(&address, command(request::END_TRANSACTION, &end_fields)).await.is_ok()
+    })
+    .await;
+    until_all_replicas_have(&running, &["popped", "committed"]).await;
+    until("the other one stays invisible", || async { pop(&address).await == [b"committed"] }).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them() -> Outcome<()> {
+    let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, NO_TIMEOUT)).await?;
+    let (first, ..) = find_in_role(&running, ReplicaRole::Master).await;
+    let (peer, (_, second, _)) = (Peer::new(), elect(&running, 1 - first).await?);
+    until("the old master follows", || async {
+        peer.ha_status(&second).await.is_ok_and(|status| status.ha_connection_info.iter().any(|link| link.diff == 0))
+    })
+    .await;
+    let (_, address, status) = elect(&running, first).await?;
+    until_ready(&running).await;
+    let epochs = epochs(&address).await?.epoch_list;
+    assert_eq!(epochs.iter().map(|entry| entry.epoch).collect::<Vec<_>>(), [1, 2, 3]);
+
+    let (id, leader) = (status.id.unwrap(), status.controller.unwrap());
+    let line = format!("replica {id} is master in epoch 3, SyncStateSet [1, 2], Controller {leader}");
+    until(&line, || async { running.page("/readyz").await.is_ok_and(|(_, body)| body.contains(&line)) }).await;
+    let body: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
+    let controller_status = &body["brokers"][usize::try_from(first)?]["controller"];
+    assert_eq!(
+        (&controller_status["role"], &controller_status["epoch"], &controller_status["master"]),
+        (&"master".into(), &3.into(), &id.0.into())
+    );
+    let (_, metrics) = running.page("/metrics").await?;
+    assert!(
+        metrics.lines().any(|line| line.starts_with("mqcontainer_master_epoch{") && line.ends_with(" 3")),
+        "{metrics}"
+    );
+    let identity = std::fs::read_to_string(running.file(&format!("g-{first}/brokerIdentity")))?;
+    assert_eq!(identity, format!("DefaultCluster#g#{id}"));
+    running.stop().await;
+    Ok(())
+}
+
+async fn assert_master_is_replaced(set_fault: fn(&Faults, bool), timeout: &str) -> Outcome<()> {
+    let (running, faults) = start_faulty(2, timeout).await?;
+    let (_, address, _) = elect(&running, 0).await?;
+    send(&running, "before").await;
+    find_replica(&running, |(number, _, status)| *number == 0 && status.sync_state_set.len() == 2).await;
+
+    set_fault(&faults, true);
+    let unacked_send = tokio::spawn(async move { Peer::new().send(&address, "Other", "lost").await.is_ok() });
+    find_replica(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
+    set_fault(&faults, false);
+    assert!(!unacked_send.await?, "the old master acknowledges what the new one has not");
+    send(&running, "after").await;
+    until_all_replicas_have(&running, &["before", "after"]).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_master_whose_disk_fails_is_replaced() -> Outcome<()> {
+    assert_master_is_replaced(|faults, on| faults.writes_fail.store(on, Ordering::SeqCst), NO_TIMEOUT).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_master_whose_disk_hangs_is_replaced() -> Outcome<()> {
+    assert_master_is_replaced(Faults::set_stuck, "controllerHeartBeatTimeoutMills = 3000\n").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_master_whose_disk_is_full_steps_down() -> Outcome<()> {
+    let (running, faults) = start_faulty(2, &format!("{NO_TIMEOUT}cleanResourceInterval = 100\n")).await?;
+    elect(&running, 0).await?;
+    faults.is_full.store(true, Ordering::SeqCst);
+    find_replica(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
+    send(&running, "where there is room").await;
+    running.stop().await;
+    Ok(())
+}
+
+/// Replica 1 is master, and all of them are linked and in its set, which they do not leave for being slow. With the master's address.
+async fn with_faulty_slave(count: usize, slave_timeout: u32) -> Outcome<(Running, Arc<Faults>, String)> {
+    let long_timeouts = "haMaxTimeSlaveNotCatchup = 600000\nhaHousekeepingInterval = 600000";
+    let (running, faults) =
+        start_faulty(count, &format!("{NO_TIMEOUT}{long_timeouts}\nslaveTimeout = {slave_timeout}\n")).await?;
+    let (_, address, _) = elect(&running, 1).await?;
+    // The first pull makes its group, and the next message waits until the slaves have that: now, not when one of them hangs.
+    Peer::new().ask(&address, pull_command(TOPIC, Default::default())).await?;
+    send(&running, "before").await;
+    until_all_replicas_have(&running, &["before"]).await;
+    find_replica(&running, |(number, _, status)| *number == 1 && status.sync_state_set.len() == count).await;
+    Ok((running, faults, address))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_new_topic_is_acknowledged_when_it_is_on_the_disk_of_the_slave() -> Outcome<()> {
+    let (running, faults, master) = with_faulty_slave(2, 60_000).await?;
+    faults.replaces_are_slow.store(true, Ordering::SeqCst);
+    let started = std::time::Instant::now();
+    Peer::new().call(&master, create_topic_command("Kept", "NORMAL", 1)).await?;
+    // A master waits for 3 s at most, whatever slaveTimeout says.
+    let timed_out = started.elapsed().as_secs() >= 3;
+    let is_persisted =
+        || std::fs::read_to_string(running.file("g-0/config/topics.json")).is_ok_and(|text| text.contains("Kept"));
+    assert!(is_persisted() || timed_out, "it was acknowledged before the slave had it");
+    until("the slave has it", || async { is_persisted() }).await;
+    faults.replaces_are_slow.store(false, Ordering::SeqCst);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_send_back_is_acknowledged_only_when_the_sync_state_set_has_it() -> Outcome<()> {
+    let (peer, (running, faults, master)) = (Peer::new(), with_faulty_slave(2, 500).await?);
+    let pulled = peer.call(&master, pull_command(TOPIC, Default::default())).await?.body.to_bytes();
+    let log_offset = records(&pulled, BodyCrc::Check).next().unwrap()?.physical_offset.to_string();
+    let send_back = command(
+        request::CONSUMER_SEND_MSG_BACK,
+        &[("offset", &log_offset), ("group", "examples"), ("delayLevel", "18")],
+    );
+    until("it is taken back", || async { peer.call(&master, send_back.clone()).await.is_ok() }).await;
+    faults.set_stuck(true);
+    let response = peer.ask(&master, send_back).await?;
+    faults.set_stuck(false);
+    assert_ne!(response.code, response::SUCCESS, "the consumer would go on, and the next master lack the message");
+    running.stop().await;
+    Ok(())
+}
+
+/// Only the new master can confirm this backlog, so a promotion that waited for its dispatch would never end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offsets() -> Outcome<()> {
+    const BACKLOG: i64 = 100;
+    let (peer, (running, faults, old)) = (Peer::new(), with_faulty_slave(3, 60_000).await?);
+    let (_, new, _) = find_replica(&running, |found| found.0 == 2).await;
+    let visible_max_offset = peer.offset(&old, request::GET_MAX_OFFSET, TOPIC).await?;
+    faults.set_stuck(true);
+    for _ in 0..BACKLOG {
+        peer.call(&old, send_command(TOPIC, Some("WAIT\u{1}false\u{2}"), "backlog".into())).await?;
+    }
+    let end = epochs(&old).await?.max_offset;
+    until("the slave has it", || async { epochs(&new).await.unwrap().max_offset >= end }).await;
+    assert_eq!(peer.offset(&new, request::GET_MAX_OFFSET, TOPIC).await?, visible_max_offset);
+
+    designate(&running, 2).await?;
+    assert_eq!(peer.send(&new, TOPIC, "after").await?, visible_max_offset + BACKLOG);
+    faults.set_stuck(false);
+    let mut bodies = peer.pull_all(&new, TOPIC, usize::try_from(visible_max_offset.0 + BACKLOG + 1)?).await?;
+    bodies.dedup();
+    assert_eq!(bodies, ["before", "backlog", "after"]);
+    running.stop().await;
+    Ok(())
+}
+
+#[test]
+fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> Outcome<()> {
+    // The table does not wait long for an election, and says so when a busy machine has not held it yet.
+    let started = std::time::Instant::now();
+    loop {
+        let (dir, port) = (tempfile::tempdir()?, free_port());
+        let tables = controller_table(dir.path(), port) + &replica_tables(dir.path(), port, 1, NO_TIMEOUT);
+        let banner = Child::start_with(&tables)?.wait_until_ready()?;
+        assert!(banner.contains(&format!("Controller  127.0.0.1:{port}, n0 of controller")), "{banner}");
+        if banner.contains(&format!("replica 1 is master in epoch 1, SyncStateSet [1], Controller 127.0.0.1:{port}")) {
+            return Ok(());
+        }
+        assert!(banner.contains("joining") && started.elapsed() < DEADLINE, "{banner}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> Outcome<()> {
+    let (port, peer, lease) = (free_port(), Peer::new(), std::time::Duration::from_secs(3));
+    let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    let timeout = format!("controllerHeartBeatTimeoutMills = {}\n", lease.as_millis());
+    let running = start(tempfile::tempdir()?, |dir| replica_tables(dir, port, 2, &timeout)).await?;
+    let dir = controller.stop().await;
+    tokio::time::sleep(lease).await;
+    send(&running, "without a Controller").await;
+
+    peer.remove_broker_id(&running.admin, "g", find_in_role(&running, ReplicaRole::Slave).await.0).await?;
+    let (_, address, _) = find_in_role(&running, ReplicaRole::Fenced).await;
+    let refusal = peer.ask(&address, send_command(TOPIC, None, "refused".into())).await?;
+    assert_eq!((refusal.code, running.page("/readyz").await?.0), (response::SERVICE_NOT_AVAILABLE, 503));
+
+    let controller = start(dir, |dir| controller_table(dir, port)).await?;
+    send(&running, "alone").await;
+    // One that has lost its store learns the group anew.
+    controller.stop().await;
+    let (.., before) = find_in_role(&running, ReplicaRole::Master).await;
+    let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    find_replica(&running, |(.., status)| status.id == before.id && status.epoch > before.epoch).await;
+    send(&running, "anew").await;
+    until_all_replicas_have(&running, &["without a Controller", "alone", "anew"]).await;
+    running.stop().await;
+    controller.stop().await;
+    Ok(())
+}
+
+/// The group of these tables comes under a Controller with one more, empty replica, changes its master, and becomes again what it was.
+async fn convert_to_controller_mode_and_back(
+    tables: impl Fn(&Path) -> String,
+    count: usize,
+    keeps_epochs: bool,
+) -> Outcome<()> {
+    let running = start(tempfile::tempdir()?, &tables).await?;
+    send(&running, "before").await;
+    until_all_replicas_have(&running, &["before"]).await;
+    let dir = running.stop().await;
+    let stores: Vec<_> = (0..count).map(|number| dir.path().join(format!("g-{number}"))).collect();
+    for store in stores.iter().filter(|_| !keeps_epochs) {
+        std::fs::remove_file(store.join("epochFileCheckpoint"))?;
+        let _never_written = std::fs::remove_file(store.join("epochFileCheckpoint.bak"));
+    }
+
+    let (port, extra_config) = (free_port(), NO_TIMEOUT);
+    let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
+    let running = start(dir, |dir| replica_tables(dir, port, count, extra_config)).await?;
+    let empty = start(tempfile::tempdir()?, |dir| replica_tables(dir, port, 1, extra_config)).await?;
+    until_all_replicas_have(&empty, &["before"]).await;
+    empty.stop().await;
+    elect(&running, find_in_role(&running, ReplicaRole::Slave).await.0).await?;
+    send(&running, "controlled").await;
+    until_all_replicas_have(&running, &["before", "controlled"]).await;
+    controller.stop().await;
+
+    let running = start(running.stop().await, &tables).await?;
+    send(&running, "back").await;
+    until_all_replicas_have(&running, &["before", "controlled", "back"]).await;
+    assert!(!stores.iter().any(|store| store.join("set-aside").exists()), "a log was given up and copied anew");
+    running.stop().await;
+    Ok(())
+}
+
+fn pair_tables(dir: &Path) -> String {
+    replica_table(dir, 0, "") + &replica_table(dir, 1, "brokerRole = \"SLAVE\"\n")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_and_its_slave_are_converted_in_place_and_back() -> Outcome<()> {
+    // Java's masters and slaves have no epochs.
+    tokio::try_join!(
+        convert_to_controller_mode_and_back(pair_tables, 2, true),
+        convert_to_controller_mode_and_back(pair_tables, 2, false)
+    )
+    .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_is_converted_in_place_and_back() -> Outcome<()> {
+    let ports = [(); 3].map(|()| free_port());
+    convert_to_controller_mode_and_back(
+        |dir| "slaveReadEnable = true\n".to_owned() + &member_tables("g", &ports, dir).concat(),
+        3,
+        true,
+    )
+    .await
+}

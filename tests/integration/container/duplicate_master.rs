@@ -1,0 +1,185 @@
+//! A broker that was moved to another container, while the file of the old one still has it: its old copy comes back and does not take the name.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer::container::State;
+use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::protocol::ids::QueueOffset;
+use tempfile::TempDir;
+
+use crate::container::clock::SkippingClock;
+use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, until};
+
+/// A container with broker `a` at this port, which registers at another container's NameServer.
+async fn start_master(port: u16, namesrv: &str) -> Outcome<Running> {
+    start_master_in(tempfile::tempdir()?, port, namesrv).await
+}
+
+async fn start_master_in(dir: TempDir, port: u16, namesrv: &str) -> Outcome<Running> {
+    start_master_with_clock(dir, port, namesrv, Arc::new(SystemClock::new())).await
+}
+
+async fn start_master_with_clock(dir: TempDir, port: u16, namesrv: &str, clock: Arc<dyn Clock>) -> Outcome<Running> {
+    let own_ports = (free_port(), free_port());
+    let text = configuration(dir.path(), own_ports.0, own_ports.1, &broker_table("a", port));
+    let text = text.replacen("[container]", &format!("[container]\nnamesrvAddr = \"{namesrv}\""), 1);
+    let running = Running::from_text(dir, &text, own_ports, |env| Env { clock, ..env }).await?;
+    running.container.settled().await;
+    Ok(running)
+}
+
+/// Another folder with the store that a container has now.
+async fn copy_store(dir: &Path) -> Outcome<TempDir> {
+    let copy = tempfile::tempdir()?;
+    let [from, to] = [dir, copy.path()].map(|dir| dir.join("a"));
+    // A broker that runs may rename a file which `cp` has just listed.
+    until("the store is copied", || async {
+        let _absent = std::fs::remove_dir_all(&to);
+        Command::new("cp").arg("-a").args([&from, &to]).status().unwrap().success()
+    })
+    .await;
+    Ok(copy)
+}
+
+/// Should two with equal logs have been running for as many seconds, the lower address counts.
+fn ascending_ports() -> [u16; 2] {
+    let mut ports = [free_port(), free_port()];
+    ports.sort_by_key(u16::to_string);
+    ports
+}
+
+async fn readyz(running: &Running) -> (u16, String) {
+    running.page("/readyz").await.unwrap_or_default()
+}
+
+/// Whether clients find the master there.
+async fn is_routed_to(peer: &Peer, namesrv: &str, address: &str) -> bool {
+    peer.route(namesrv, "TBW102").await.is_ok_and(|masters| masters == [("a".to_owned(), address.to_owned())])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_duplicate_master_is_rejected_until_the_live_master_stops() -> Outcome<()> {
+    let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
+    let [first, second] = ascending_ports();
+    let [first_address, second_address] = [first, second].map(|port| format!("127.0.0.1:{port}"));
+    let moved = start_master(first, &namesrv_container.namesrv).await?;
+    peer.send(&first_address, "T", "acknowledged").await?;
+
+    let old = start_master_in(copy_store(moved.folder.path()).await?, second, &namesrv_container.namesrv).await?;
+    let (status, body) = readyz(&old).await;
+    assert!(status == 503 && body.contains("a_0 failed") && body.contains(&first_address), "{body}");
+    assert!(body.contains("take it out of its container's file"), "{body}");
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
+    assert!(peer.send(&second_address, "T", "to the wrong place").await.is_err());
+    assert_eq!(readyz(&moved).await.0, 200);
+
+    // The first one goes: now this is where the broker has moved to.
+    moved.stop().await;
+    until("the second one serves what the first one had", || async {
+        let is_routed = is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await;
+        is_routed && peer.pull(&second_address, "T", QueueOffset(0)).await.is_ok_and(|found| found == ["acknowledged"])
+    })
+    .await;
+    old.stop().await;
+    namesrv_container.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_duplicate_master_on_a_restarted_name_server_yields_to_the_live_master() -> Outcome<()> {
+    let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
+    let [first, second] = ascending_ports();
+    let first_address = format!("127.0.0.1:{first}");
+    let moved = start_master(first, &namesrv_container.namesrv).await?;
+
+    // The container of the NameServer starts again, and its file still has the broker.
+    let port: u16 = namesrv_container.namesrv.rsplit(':').next().ok_or("no port")?.parse()?;
+    let (dir, own_ports) = (namesrv_container.stop().await, (free_port(), port));
+    let text = configuration(dir.path(), own_ports.0, own_ports.1, &broker_table("a", second));
+    let namesrv_container = Running::from_text(dir, &text, own_ports, |env| env).await?;
+    until("the old copy stays out", || async {
+        let (status, body) = readyz(&namesrv_container).await;
+        status == 503 && body.contains(&first_address)
+    })
+    .await;
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
+    assert_eq!(readyz(&moved).await.0, 200);
+    moved.stop().await;
+    namesrv_container.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_log() -> Outcome<()> {
+    let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
+    let (first, second) = (free_port(), free_port());
+    let [first_address, second_address] = [first, second].map(|port| format!("127.0.0.1:{port}"));
+    let before = start_master(first, &namesrv_container.namesrv).await?;
+    peer.send(&first_address, "T", "before").await?;
+    let before = before.stop().await;
+    let moved = start_master_in(copy_store(before.path()).await?, second, &namesrv_container.namesrv).await?;
+    peer.send(&second_address, "T", "since").await?;
+
+    // Both hosts are without power, and the one with the old copy is faster.
+    let after = moved.stop().await;
+    let old = start_master_in(before, first, &namesrv_container.namesrv).await?;
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
+    let moved = start_master_in(after, second, &namesrv_container.namesrv).await?;
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await);
+    assert_eq!(readyz(&moved).await.0, 200);
+    until("the old copy stays out", || async {
+        let (status, body) = readyz(&old).await;
+        status == 503 && body.contains(&format!("{second_address} and has more in its log"))
+    })
+    .await;
+    assert_eq!(peer.pull_all(&second_address, "T", 2).await?, ["before", "since"]);
+    old.stop().await;
+    moved.stop().await;
+    namesrv_container.stop().await;
+    Ok(())
+}
+
+/// The broker moved hours ago, and its old copy comes back; or an operator has copied it somewhere, and it runs on where it was.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> Outcome<()> {
+    let (peer, namesrv_container) = (Peer::new(), Running::start("").await?);
+    let (first, second) = (free_port(), free_port());
+    let [first_address, second_address] = [first, second].map(|port| format!("127.0.0.1:{port}"));
+    let clock = Arc::new(SkippingClock::default());
+    let master = start_master_with_clock(
+        tempfile::tempdir()?,
+        first,
+        &namesrv_container.namesrv,
+        Arc::clone(&clock) as Arc<dyn Clock>,
+    )
+    .await?;
+    peer.send(&first_address, "T", "before").await?;
+    let copy = copy_store(master.folder.path()).await?;
+    peer.send(&first_address, "T", "since").await?;
+    clock.advance(Duration::from_hours(2));
+
+    let older = start_master_in(copy, second, &namesrv_container.namesrv).await?;
+    let (_, body) = readyz(&older).await;
+    let expected_parts = [&*first_address, "has been running longer", "stop the other one first, copy its store"];
+    assert!(expected_parts.iter().all(|words| body.contains(words)), "{body}");
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
+    let is_rejected = || {
+        let state = older.container.supervisor().brokers().remove(0).state;
+        matches!(state, State::Failed { restart_at: None, .. })
+    };
+    assert!(is_rejected(), "what was sent since is at the other one only");
+
+    // The way out is that of the message.
+    let dir = master.stop().await;
+    assert!(is_rejected());
+    older.stop().await;
+    let moved = start_master_in(copy_store(dir.path()).await?, second, &namesrv_container.namesrv).await?;
+    assert!(is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await);
+    assert_eq!(peer.pull_all(&second_address, "T", 2).await?, ["before", "since"]);
+    moved.stop().await;
+    namesrv_container.stop().await;
+    Ok(())
+}

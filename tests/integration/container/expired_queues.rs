@@ -1,0 +1,89 @@
+//! A queue whose messages had all expired before another broker began to copy the log, and goes on there.
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+use tempfile::TempDir;
+
+use crate::container::slaves::slave_table;
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
+
+/// Small files whose messages expire at once.
+const EXPIRE_AT_ONCE: &str =
+    "mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = \"0h\"\n";
+
+/// A master that has forty expired messages of a quiet queue behind it, and a slave that came later. Both are stopped.
+struct StoppedPair {
+    dir: TempDir,
+    /// Their configuration.
+    tables: String,
+    port: u16,
+    address: String,
+    peer: Peer,
+}
+
+impl StoppedPair {
+    async fn new() -> Outcome<StoppedPair> {
+        let (port, slave_port, peer) = (free_port(), free_port(), Peer::new());
+        let [address, slave] = [port, slave_port].map(|port| format!("127.0.0.1:{port}"));
+        let master = broker_table("a", port) + EXPIRE_AT_ONCE;
+        let running = Running::start(&master).await?;
+        for _ in 0..40 {
+            peer.send(&address, "quiet", "old").await?;
+        }
+        for number in 0..60 {
+            peer.send(&address, "T", &format!("{number:060000}")).await?;
+        }
+        until("the messages of the quiet queue have expired", async || {
+            let clean = Command { code: request::DELETE_EXPIRED_COMMITLOG, ..Command::default() };
+            let oldest = peer.offset(&address, request::GET_MIN_OFFSET, "quiet").await;
+            peer.call(&address, clean).await.is_ok() && oldest.is_ok_and(|oldest| oldest == QueueOffset(40))
+        })
+        .await;
+        let dir = running.stop().await;
+
+        let tables = format!("{master}{}{EXPIRE_AT_ONCE}", slave_table("a", 1, slave_port, dir.path()));
+        let running = Running::start_in(dir, &tables, |env| env).await?;
+        until("the slave has the log", async || {
+            let end = peer.offset(&slave, request::GET_MAX_OFFSET, "T").await;
+            end.is_ok_and(|end| end == QueueOffset(60))
+        })
+        .await;
+        let dir = running.stop().await;
+        Ok(StoppedPair { dir, tables, port, address, peer })
+    }
+
+    /// Starts these brokers; the master numbers the next message of the quiet queue.
+    async fn assert_offsets_continue(self, tables: &str) -> Outcome<()> {
+        let running = Running::start_in(self.dir, tables, |env| env).await?;
+        self.peer.hang_up(&self.address);
+        let sent = std::cell::Cell::new(None);
+        until("the master takes messages", async || {
+            sent.set(self.peer.send(&self.address, "quiet", "new").await.ok());
+            sent.get().is_some()
+        })
+        .await;
+        assert_eq!(sent.get(), Some(QueueOffset(40)));
+        running.stop().await;
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_late_slave_continues_the_offsets_of_an_expired_queue() -> Outcome<()> {
+    let pair = StoppedPair::new().await?;
+    // The master and its disk are lost.
+    std::fs::remove_dir_all(pair.dir.path().join("a"))?;
+    let store = pair.dir.path().join("a-1");
+    let promoted =
+        format!("{}storePathRootDir = \"{}\"\n{EXPIRE_AT_ONCE}", broker_table("a", pair.port), store.display());
+    pair.assert_offsets_continue(&promoted).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resynced_master_continues_the_offsets_of_an_expired_queue() -> Outcome<()> {
+    let pair = StoppedPair::new().await?;
+    std::fs::write(pair.dir.path().join("a/give-way"), "")?;
+    let tables = pair.tables.clone();
+    pair.assert_offsets_continue(&tables).await
+}

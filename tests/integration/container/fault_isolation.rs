@@ -1,0 +1,256 @@
+//! What happens to one broker happens to no other and not to the process.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use mqcontainer::env::{Disk, Env, SystemDisk};
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+
+use crate::child::Child;
+use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, java_conf, until};
+
+/// The line of /readyz about one broker.
+async fn ready_line(running: &Running, name: &str) -> Outcome<(u16, String)> {
+    let (status, body) = running.page("/readyz").await?;
+    let line = body.lines().find(|line| line.starts_with(&format!("DefaultCluster_{name}_0 ")));
+    Ok((status, line.unwrap_or_default().to_owned()))
+}
+
+/// Until the container is not ready and says all of this about one broker.
+async fn until_unready(running: &Running, name: &str, expected_parts: &[&str]) {
+    until(&format!("{name} shows {expected_parts:?}"), || async {
+        let line = ready_line(running, name).await;
+        line.is_ok_and(|(status, line)| status == 503 && expected_parts.iter().all(|part| line.contains(*part)))
+    })
+    .await;
+}
+
+async fn until_serving(running: &Running, name: &str) {
+    until("the broker serves", || async {
+        ready_line(running, name).await.is_ok_and(|(_, line)| line.ends_with(" serving"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> Outcome<()> {
+    let (a, b, c) = (free_port(), free_port(), free_port());
+    let occupied_port = TcpListener::bind(("127.0.0.1", b - 2))?;
+    let dir = tempfile::tempdir()?;
+    std::fs::create_dir_all(dir.path().join("c"))?;
+    let held_lock = SystemDisk.lock(&dir.path().join("c/lock"))?;
+
+    let tables = broker_table("a", a) + &broker_table("b", b) + &broker_table("c", c);
+    let running = Running::start_in(dir, &tables, |env| env).await?;
+    let peer = Peer::new();
+    peer.send(&format!("127.0.0.1:{a}"), "T", "served").await?;
+    // They are started again and again, so each may be starting just now.
+    until_unready(&running, "b", &[" failed: ", &(b - 2).to_string(), "next start in"]).await;
+    until_unready(&running, "c", &[" failed: ", "lock"]).await;
+    assert_eq!(running.page("/livez").await?.0, 200);
+    // Only brokers that serve are registered.
+    assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 1);
+
+    // What is mended outside heals by itself.
+    drop((occupied_port, held_lock));
+    until_serving(&running, "b").await;
+    until_serving(&running, "c").await;
+    peer.send(&format!("127.0.0.1:{b}"), "T", "late").await?;
+    assert_eq!(ready_line(&running, "a").await?.0, 200);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_fsync_restarts_only_the_affected_broker() -> Outcome<()> {
+    let (a, b) = (free_port(), free_port());
+    let sync = "flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 60000\n";
+    let tables = broker_table("a", a) + sync + &broker_table("b", b) + sync;
+    let dir = tempfile::tempdir()?;
+    let faults = Arc::new(Faults::default());
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let peer = Peer::new();
+    let (a, b) = (format!("127.0.0.1:{a}"), format!("127.0.0.1:{b}"));
+    peer.send(&a, "T", "before").await?;
+    let config_command =
+        |code: i32, body: &str| Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
+    peer.call(&a, config_command(request::UPDATE_BROKER_CONFIG, "fileReservedTime=71")).await?;
+
+    faults.syncs_fail.store(true, Ordering::SeqCst);
+    assert!(peer.send(&a, "T", "lost or not, but not acknowledged").await.is_err());
+    until("the failure shows", || async {
+        ready_line(&running, "a")
+            .await
+            .is_ok_and(|(status, line)| status == 503 && line.contains("injected by the test"))
+    })
+    .await;
+    until("it is unregistered", || async {
+        peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 1)
+    })
+    .await;
+    peer.send(&b, "T", "the neighbour serves on").await?;
+
+    faults.syncs_fail.store(false, Ordering::SeqCst);
+    until_serving(&running, "a").await;
+    peer.send(&a, "T", "after").await?;
+    let stored = peer.pull_all(&a, "T", 2).await?;
+    assert_eq!(stored.first().map(String::as_str), Some("before"));
+    let config = peer.call(&a, config_command(request::GET_BROKER_CONFIG, "")).await?;
+    let config = String::from_utf8(config.body.to_bytes().to_vec())?;
+    assert!(config.contains("\nfileReservedTime=71\n"), "what an operator has changed stays: {config}");
+    until("it is registered again", || async {
+        peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 2)
+    })
+    .await;
+    let (_, metrics) = running.page("/metrics").await?;
+    let restarts = |name: &str| {
+        metrics
+            .lines()
+            .find(|line| {
+                line.starts_with("mqcontainer_broker_restarts_total") && line.contains(&format!("node_id=\"{name}\""))
+            })
+            .and_then(|line| line.rsplit(' ').next())
+            .and_then(|count| count.parse::<u64>().ok())
+    };
+    assert!(restarts("a") >= Some(1), "{:?}", restarts("a"));
+    assert_eq!(restarts("b"), Some(0));
+    running.stop().await;
+    Ok(())
+}
+
+/// Writes of one broker go wrong, which ends it and nobody else.
+async fn assert_broker_restarts_after(fault: fn(&Faults) -> &AtomicBool, expected_text: &str) -> Outcome<()> {
+    let (a, b) = (free_port(), free_port());
+    let dir = tempfile::tempdir()?;
+    let faults = Arc::new(Faults::default());
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
+    let tables = broker_table("a", a) + &broker_table("b", b);
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let peer = Peer::new();
+    let (a, b) = (format!("127.0.0.1:{a}"), format!("127.0.0.1:{b}"));
+    peer.send(&a, "T", "before").await?;
+
+    fault(&faults).store(true, Ordering::SeqCst);
+    assert!(peer.send(&a, "T", "lost").await.is_err());
+    until("the fault shows", || async {
+        ready_line(&running, "a").await.is_ok_and(|(status, line)| status == 503 && line.contains(expected_text))
+    })
+    .await;
+    peer.send(&b, "T", "the neighbour serves on").await?;
+
+    fault(&faults).store(false, Ordering::SeqCst);
+    until_serving(&running, "a").await;
+    assert_eq!(peer.pull_all(&a, "T", 1).await?, ["before"]);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_restarts_only_the_affected_broker() -> Outcome<()> {
+    assert_broker_restarts_after(|faults| &faults.writes_panic, "injected panic").await
+}
+
+/// The write is the owner's own, not a job's that reports.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_write_restarts_only_the_affected_broker() -> Outcome<()> {
+    assert_broker_restarts_after(|faults| &faults.writes_fail, "injected by the test").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> Outcome<()> {
+    let (a, b, c) = (free_port(), free_port(), free_port());
+    let dir = tempfile::tempdir()?;
+    let faults = Arc::new(Faults::default());
+    faults.set_stuck(true);
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
+    let tables = broker_table("a", a) + &broker_table("b", b);
+    let running = Running::begin(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let peer = Peer::new();
+    until_serving(&running, "b").await;
+    until("the other one hangs", || async { faults.blocked_calls() > 0 }).await;
+    let (status, line) = ready_line(&running, "a").await?;
+    assert_eq!((status, line.as_str()), (503, "DefaultCluster_a_0 starting: loading queues and index"));
+    assert_eq!(running.page("/livez").await?.0, 200);
+
+    // Clients that still know its address are told so.
+    let refused = peer.send(&format!("127.0.0.1:{a}"), "T", "too early").await.unwrap_err().to_string();
+    assert!(refused.starts_with("code 2: broker DefaultCluster_a_0 is starting"), "{refused}");
+    // Neither are other brokers kept waiting, nor administrators.
+    peer.send(&format!("127.0.0.1:{b}"), "T", "served").await?;
+    let conf = running.file("c.conf");
+    std::fs::write(&conf, java_conf("c", c, &running.file("store-c")))?;
+    assert_eq!(peer.add_broker(&running.admin, &conf).await?.code, 0);
+
+    faults.set_stuck(false);
+    until_serving(&running, "a").await;
+    peer.send(&format!("127.0.0.1:{a}"), "T", "in time").await?;
+    running.stop().await;
+    Ok(())
+}
+
+/// As many brokers as there are threads wait in a write. Without the thread in reserve nothing of the process answers then.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> Outcome<()> {
+    let (ports, dir) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);
+    let hung_dir = dir.path().join("hung");
+    let table_on_hung_disk = |(name, port): (&str, u16)| {
+        format!("{}storePathRootDir = \"{}/{name}\"\n", broker_table(name, port), hung_dir.display())
+    };
+    let tables: String = ["a", "b", "c"].into_iter().zip(ports).map(table_on_hung_disk).collect();
+    let faults = Arc::new(Faults::default());
+    let disk = FaultyDisk { dir: hung_dir.clone(), faults: Arc::clone(&faults) };
+    let tables = tables + &broker_table("d", ports[3]);
+    let running = Running::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let peer = Peer::new();
+    let brokers = ports.map(|port| format!("127.0.0.1:{port}"));
+    for broker in &brokers {
+        peer.send(broker, "T", "before").await?;
+    }
+
+    running.env.tasks.start_spare_worker();
+    faults.set_stuck(true);
+    let [a, b, c, d] = &brokers;
+    let neighbour = async {
+        until("all three hang", || async { faults.blocked_calls() >= 3 }).await;
+        peer.send(d, "T", "served").await?;
+        assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 4);
+        until("it is shown", || async {
+            let line = ready_line(&running, "a").await;
+            line.is_ok_and(|(status, line)| status == 503 && line.contains("disk probably hangs"))
+        })
+        .await;
+        assert_eq!(ready_line(&running, "d").await?.1, "DefaultCluster_d_0 serving");
+        faults.set_stuck(false);
+        Outcome::Ok(())
+    };
+    let blocked_send = |broker| peer.send(broker, "T", "late");
+    let (first, second, third, neighbour) = tokio::join!(blocked_send(a), blocked_send(b), blocked_send(c), neighbour);
+    neighbour?;
+    assert_eq!([first?, second?, third?], [QueueOffset(1); 3]);
+    running.stop().await;
+    Ok(())
+}
+
+#[test]
+fn exit_codes_distinguish_success_startup_failure_and_bad_config() -> Outcome<()> {
+    let mut healthy = Child::start(1)?;
+    assert!(healthy.wait_until_ready()?.contains("1 of 1 brokers serve"));
+    assert_eq!(healthy.stop()?.code(), Some(0));
+
+    // Not one broker starts: nobody would notice a process without brokers.
+    let port = free_port();
+    let occupied_port = TcpListener::bind(("127.0.0.1", port))?;
+    let mut failing = Child::start_with(&broker_table("a", port))?;
+    assert!(failing.wait_until_ready()?.contains("DefaultCluster_a_0 failed: "));
+    assert_eq!(failing.wait_for_exit()?.code(), Some(2));
+    drop(occupied_port);
+
+    let misconfigured = Child::start_with("[[broker]]\nbrokerNam = \"a\"\n")?;
+    assert_eq!(misconfigured.wait_for_exit()?.code(), Some(1));
+    Ok(())
+}

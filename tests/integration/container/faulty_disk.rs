@@ -1,0 +1,193 @@
+//! A disk that misbehaves in one folder while it is told to.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+
+use crate::support::DEADLINE;
+use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
+
+/// What the disk does wrong.
+#[derive(Default)]
+pub struct Faults {
+    /// Syncs fail.
+    pub syncs_fail: AtomicBool,
+    /// Files are not replaced.
+    pub replaces_fail: AtomicBool,
+    /// Replacing a file takes a while.
+    pub replaces_are_slow: AtomicBool,
+    /// Writes fail.
+    pub writes_fail: AtomicBool,
+    /// Writes panic.
+    pub writes_panic: AtomicBool,
+    /// There is no room left.
+    pub is_full: AtomicBool,
+    /// Nothing is in memory.
+    pub is_cold: AtomicBool,
+    /// Locking, writing and syncing wait.
+    stuck: Mutex<bool>,
+    stuck_changed: Condvar,
+    /// How many do.
+    blocked_calls: AtomicUsize,
+}
+
+impl Faults {
+    /// The disk hangs from now on, or no longer.
+    pub fn set_stuck(&self, stuck: bool) {
+        *self.stuck.lock().unwrap() = stuck;
+        self.stuck_changed.notify_all();
+    }
+
+    /// Calls that hang.
+    pub fn blocked_calls(&self) -> usize {
+        self.blocked_calls.load(Ordering::SeqCst)
+    }
+
+    fn block_while_stuck(&self) {
+        self.blocked_calls.fetch_add(1, Ordering::SeqCst);
+        let waited = self.stuck_changed.wait_timeout_while(self.stuck.lock().unwrap(), DEADLINE, |stuck| *stuck);
+        let timed_out = waited.unwrap().1.timed_out();
+        self.blocked_calls.fetch_sub(1, Ordering::SeqCst);
+        // The test itself may be among those that wait for a thread.
+        assert!(!timed_out, "the disk was to hang for a moment");
+    }
+}
+
+pub struct FaultyDisk {
+    pub dir: PathBuf,
+    pub faults: Arc<Faults>,
+}
+
+/// The whole file system cannot be synced either when one folder's files cannot.
+struct FaultyVolume {
+    volume: Arc<dyn Volume>,
+    faults: Arc<Faults>,
+}
+
+impl Volume for FaultyVolume {
+    fn sync(&self) -> io::Result<()> {
+        if self.faults.syncs_fail.load(Ordering::SeqCst) {
+            return Err(io::Error::other("injected by the test"));
+        }
+        self.volume.sync()
+    }
+
+    fn can_replace_file_syncs(&self) -> bool {
+        self.volume.can_replace_file_syncs()
+    }
+}
+
+struct FaultyFile {
+    file: Arc<dyn File>,
+    faults: Arc<Faults>,
+}
+
+impl Disk for FaultyDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        let file = SystemDisk.open(path, mode)?;
+        if !path.starts_with(&self.dir) {
+            return Ok(file);
+        }
+        Ok(Arc::new(FaultyFile { file, faults: Arc::clone(&self.faults) }))
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        SystemDisk.read(path)
+    }
+
+    fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
+        if path.starts_with(&self.dir) && self.faults.replaces_fail.load(Ordering::SeqCst) {
+            return Err(io::Error::other("injected by the test"));
+        }
+        if path.starts_with(&self.dir) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
+            std::thread::sleep(std::time::Duration::from_millis(300));
+        }
+        SystemDisk.replace(path, content, keep_previous)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        SystemDisk.remove(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        SystemDisk.remove_dir(path)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        SystemDisk.create_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        SystemDisk.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        SystemDisk.exists(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        SystemDisk.sync_dir(path)
+    }
+
+    fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>> {
+        Ok(Arc::new(FaultyVolume { volume: SystemDisk.volume(path)?, faults: Arc::clone(&self.faults) }))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        let full = path.starts_with(&self.dir) && self.faults.is_full.load(Ordering::SeqCst);
+        if full { Ok(DiskSpace { total: 100, available: 1 }) } else { SystemDisk.space(path) }
+    }
+
+    /// The folder is a disk of its own.
+    fn device(&self, path: &Path) -> io::Result<DeviceId> {
+        if path.starts_with(&self.dir) { Ok(DeviceId(u64::MAX)) } else { SystemDisk.device(path) }
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        if path.starts_with(&self.dir) {
+            self.faults.block_while_stuck();
+        }
+        SystemDisk.lock(path)
+    }
+
+    fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        SystemDisk.lock_dir(path)
+    }
+}
+
+impl File for FaultyFile {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(offset, buffer)
+    }
+
+    fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        Ok(!self.faults.is_cold.load(Ordering::SeqCst) && self.file.try_read_exact_at(offset, buffer)?)
+    }
+
+    fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
+        self.faults.block_while_stuck();
+        assert!(!self.faults.writes_panic.load(Ordering::SeqCst), "injected panic");
+        if self.faults.writes_fail.load(Ordering::SeqCst) {
+            return Err(io::Error::other("injected by the test"));
+        }
+        self.file.write_all_at(offset, buffer)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.faults.block_while_stuck();
+        if self.faults.syncs_fail.load(Ordering::SeqCst) {
+            Err(io::Error::other("injected by the test"))
+        } else {
+            self.file.sync()
+        }
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.file.zero(offset, len)
+    }
+}

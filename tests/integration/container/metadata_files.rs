@@ -1,0 +1,170 @@
+//! Topics, groups and positions of a broker whose files were lost, cut or saved by an editor.
+
+use std::fs;
+use std::path::Path;
+
+use mqcontainer::container::State;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use tempfile::TempDir;
+
+use crate::support::{Outcome, Peer, Running, broker_table, free_port};
+
+fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
+    let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
+    for (name, value) in fields {
+        command.ext.set(name, value);
+    }
+    command
+}
+
+/// Makes a topic with a message in its second queue, a group and a position, all with this number.
+async fn create_metadata(peer: &Peer, broker: &str, number: usize) -> Outcome<()> {
+    let (topic, group) = (format!("t{number}"), format!("g{number}"));
+    let queues = [("readQueueNums", "2"), ("writeQueueNums", "2"), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
+    let fields = [&[("topic", topic.as_str()), ("defaultTopic", "TBW102"), ("order", "false")][..], &queues].concat();
+    peer.call(broker, command(request::UPDATE_AND_CREATE_TOPIC, &fields, "")).await?;
+    let body = format!(r#"{{"groupName":"{group}"}}"#);
+    peer.call(broker, command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body)).await?;
+    let mut send = crate::support::send_command(&topic, None, "m".into());
+    send.ext.set("e", "1");
+    peer.call(broker, send).await?;
+    let offset_fields = [("consumerGroup", group.as_str()), ("topic", &topic), ("queueId", "1"), ("commitOffset", "1")];
+    peer.call(broker, command(request::UPDATE_CONSUMER_OFFSET, &offset_fields, "")).await?;
+    Ok(())
+}
+
+/// Whether topic, group and position of that number are known.
+async fn has_metadata(peer: &Peer, broker: &str, number: usize) -> [bool; 3] {
+    let (topic, group) = (format!("t{number}"), format!("g{number}"));
+    let offset_fields = [("consumerGroup", group.as_str()), ("topic", &topic), ("queueId", "1")];
+    let queries = [
+        command(request::GET_TOPIC_CONFIG, &[("topic", &topic)], ""),
+        command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", &group)], ""),
+        command(request::QUERY_CONSUMER_OFFSET, &offset_fields, ""),
+    ];
+    let mut present = [false; 3];
+    for (present, query) in present.iter_mut().zip(queries) {
+        let is_offset_query = query.code == request::QUERY_CONSUMER_OFFSET;
+        // A group without a position is told to begin at 0.
+        let is_expected = |response: Command| !is_offset_query || response.ext.get("offset") == Some("1");
+        *present = peer.call(broker, query).await.is_ok_and(is_expected);
+    }
+    present
+}
+
+const FILES: [&str; 3] = ["topics.json", "subscriptionGroup.json", "consumerOffset.json"];
+
+struct CorruptionFixture {
+    dir: Option<TempDir>,
+    table: String,
+    broker: String,
+    peer: Peer,
+    /// The files as they were, and as they were before the newest topic, group and position.
+    intact: Vec<Vec<u8>>,
+    previous: Vec<Vec<u8>>,
+}
+
+impl CorruptionFixture {
+    async fn new() -> Outcome<CorruptionFixture> {
+        let (port, peer) = (free_port(), Peer::new());
+        let (table, broker) = (broker_table("a", port), format!("127.0.0.1:{port}"));
+        let (mut dir, mut states) = (tempfile::tempdir()?, Vec::new());
+        for number in 1..=2 {
+            let running = Running::start_in(dir, &table, |env| env).await?;
+            create_metadata(&peer, &broker, number).await?;
+            dir = running.stop().await;
+            let config = dir.path().join("a/config");
+            states.push(FILES.iter().map(|file| fs::read(config.join(file))).collect::<Result<Vec<_>, _>>()?);
+        }
+        let (intact, previous) = (states.remove(1), states.remove(0));
+        Ok(CorruptionFixture { dir: Some(dir), table, broker, peer, intact, previous })
+    }
+
+    /// Starts with one file changed, and with or without the version before it: what is known of the newest, or why it does not start.
+    async fn check(
+        &mut self,
+        file: usize,
+        corrupt: impl Fn(&[u8]) -> Option<Vec<u8>>,
+        has_backup: bool,
+        expected: Result<[bool; 3], &str>,
+    ) -> Outcome<()> {
+        let dir = self.dir.take().unwrap();
+        let write = |path: &Path, content: Option<&[u8]>| match content {
+            Some(content) => fs::write(path, content),
+            None => fs::remove_file(path).or(Ok(())),
+        };
+        for (number, name) in FILES.iter().enumerate() {
+            let path = dir.path().join("a/config").join(name);
+            let is_changed = number == file;
+            let content = if is_changed { corrupt(&self.intact[number]) } else { Some(self.intact[number].clone()) };
+            write(&path, content.as_deref())?;
+            write(&path.with_extension("json.bak"), (has_backup && is_changed).then_some(&*self.previous[number]))?;
+        }
+        let running = Running::start_in(dir, &self.table, |env| env).await?;
+        let actual = match &running.container.supervisor().brokers()[0].state {
+            State::Failed { reason, .. } => Err(reason.to_string()),
+            _ => Ok(has_metadata(&self.peer, &self.broker, 2).await),
+        };
+        match (actual, expected) {
+            (Err(actual), Err(expected)) => assert!(actual.contains(expected), "{actual}"),
+            (actual, expected) => {
+                assert_eq!(actual, expected.map_err(str::to_owned), "{}, older: {has_backup}", FILES[file])
+            }
+        }
+        self.dir = Some(running.stop().await);
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> Outcome<()> {
+    let mut store = CorruptionFixture::new().await?;
+    let all_present = [true; 3];
+    let with_bom = |text: &[u8]| Some([b"\xef\xbb\xbf", text].concat());
+    let truncated = |text: &[u8]| Some(text[..text.len() / 2].to_vec());
+    let empty = |_: &[u8]| Some(Vec::new());
+    let wrong_schema = |_: &[u8]| Some(br#"{"dataVersion":{"counter":1},"offsetTable":{"1":5}}"#.to_vec());
+    for file in 0..FILES.len() {
+        store.check(file, with_bom, true, Ok(all_present)).await?;
+    }
+    for (file, name) in FILES.into_iter().enumerate().take(2) {
+        for has_backup in [false, true] {
+            store.check(file, |_| None, has_backup, Ok(all_present)).await?;
+            store.check(file, empty, has_backup, Ok(all_present)).await?;
+        }
+        store.check(file, truncated, true, Ok(all_present)).await?;
+        store.check(file, wrong_schema, true, Ok(all_present)).await?;
+        store.check(file, truncated, false, Err(name)).await?;
+    }
+    // Nothing but its file tells how far a group was.
+    store.check(2, empty, false, Err("consumerOffset.json cannot be read (it is empty)")).await?;
+    store.check(2, truncated, false, Err("consumerOffset.json cannot be read (it is no JSON")).await?;
+    for corrupt in [truncated, |_: &[u8]| None] {
+        store.check(2, corrupt, true, Ok([true, true, false])).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumer_offsets_use_the_java_file_name_when_lmq_is_enabled() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let (table, broker) = (broker_table("a", port) + "enableLmq = true\n", format!("127.0.0.1:{port}"));
+    let running = Running::start(&table).await?;
+    create_metadata(&peer, &broker, 1).await?;
+    let dir = running.stop().await;
+    let config = dir.path().join("a/config");
+    assert!(config.join("lmqConsumerOffset.json").exists() && !config.join("consumerOffset.json").exists());
+    let running = Running::start_in(dir, &table, |env| env).await?;
+    assert_eq!(has_metadata(&peer, &broker, 1).await, [true; 3]);
+    // They are found after the key was taken away or is there again, whatever the other file held before.
+    let mut dir = running.stop().await;
+    for number in 1..4 {
+        let lines = if number % 2 == 1 { &broker_table("a", port) } else { &table };
+        let running = Running::start_in(dir, lines, |env| env).await?;
+        assert_eq!(has_metadata(&peer, &broker, number).await, [true; 3]);
+        create_metadata(&peer, &broker, number + 1).await?;
+        dir = running.stop().await;
+    }
+    Ok(())
+}

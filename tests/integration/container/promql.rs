@@ -1,0 +1,155 @@
+//! As much of PromQL as examples/prometheus/alerts.yml and docs/operations/monitoring.md need, over scrapes and the time between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Values by name and labels.
+type Samples = BTreeMap<(String, String), f64>;
+
+/// What was scraped, and when. Time passes only when a test says so.
+#[derive(Default)]
+pub struct ScrapeHistory {
+    minute: u64,
+    /// The first and the last value that each series had in a minute.
+    minutes: BTreeMap<u64, [Samples; 2]>,
+    latest: Samples,
+}
+
+impl ScrapeHistory {
+    /// One more scrape; none when nobody answered.
+    pub fn record_scrape(&mut self, text: Option<String>) {
+        let up = (("up".to_owned(), "job=\"mqcontainer\"".to_owned()), if text.is_some() { 1.0 } else { 0.0 });
+        let text = text.unwrap_or_default();
+        let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+            let (series, value) = line.rsplit_once(' ')?;
+            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            Some(((name.to_owned(), labels.trim_end_matches('}').to_owned()), value.parse().ok()?))
+        });
+        self.latest = samples.chain([up]).collect();
+        let [first, last] = self.minutes.entry(self.minute).or_default();
+        for (series, value) in &self.latest {
+            first.entry(series.clone()).or_insert(*value);
+            last.insert(series.clone(), *value);
+        }
+    }
+
+    pub fn advance_minutes(&mut self, minutes: u64) {
+        self.minute += minutes;
+    }
+
+    /// The labels of all series for which a rule holds.
+    pub fn alerts(&self, alert: &str) -> BTreeSet<String> {
+        let rules = include_str!("../../../examples/prometheus/alerts.yml");
+        let (_, rule) = rules.split_once(&format!("alert: {alert}\n")).unwrap();
+        let expression = rule.lines().next().unwrap().trim().strip_prefix("expr: ").unwrap();
+        if let Some((left, right)) = expression.split_once(" and ") {
+            return &self.matching_series(left) & &self.matching_series(right);
+        }
+        if let Some((left, right)) = expression.split_once(" unless ") {
+            return &self.matching_series(left) - &self.matching_series(right);
+        }
+        self.matching_series(expression)
+    }
+
+    fn matching_series(&self, comparison: &str) -> BTreeSet<String> {
+        type Compare = fn(f64, f64) -> bool;
+        let operators: [(&str, Compare); 4] =
+            [(" == ", |a, b| a == b), (" >= ", |a, b| a >= b), (" > ", |a, b| a > b), (" < ", |a, b| a < b)];
+        let found = operators.into_iter().find_map(|(symbol, compare)| Some((comparison.split_once(symbol)?, compare)));
+        let Some(((left, right), compare)) = found else { return self.evaluate(comparison).into_keys().collect() };
+        let limit: Option<f64> = right.parse().ok();
+        let right_values = if limit.is_some() { BTreeMap::new() } else { self.evaluate(right) };
+        let holds = |labels: &String, value: f64| {
+            limit.or_else(|| right_values.get(labels).copied()).is_some_and(|limit| compare(value, limit))
+        };
+        self.evaluate(left)
+            .into_iter()
+            .filter(|(labels, value)| holds(labels, *value))
+            .map(|(labels, _)| labels)
+            .collect()
+    }
+
+    /// By labels: `name{label="value"}`, a function of `name[10m]`, or `max by (label) (...)` and `sum` of one of these.
+    fn evaluate(&self, expression: &str) -> BTreeMap<String, f64> {
+        let aggregate =
+            expression.split_once(" by (").and_then(|(operator, rest)| Some((operator, rest.split_once(") (")?)));
+        if let Some((operator, (by, inner))) = aggregate {
+            let mut values = BTreeMap::new();
+            for (labels, value) in self.evaluate(inner.strip_suffix(')').unwrap()) {
+                let is_wanted = |label: &&str| by.split(", ").any(|name| label.split('=').next() == Some(name));
+                let labels: Vec<&str> = labels.split(',').filter(is_wanted).collect();
+                let total = values.entry(labels.join(",")).or_insert(if operator == "sum" { 0.0 } else { f64::MIN });
+                *total = if operator == "sum" { *total + value } else { value.max(*total) };
+            }
+            return values;
+        }
+        let call = expression.strip_suffix("])").and_then(|call| call.split_once('('));
+        let Some((function, argument)) = call else { return select(&self.latest, expression) };
+        let (selector, range) = argument.split_once('[').unwrap();
+        let [first, last] = self.samples_in_range(range).map(|samples| select(&samples, selector));
+        match function {
+            "last_over_time" => last,
+            "delta" | "increase" => {
+                last.into_iter().map(|(labels, now)| (labels.clone(), now - first[&labels])).collect()
+            }
+            _ => panic!("{function} is not known here"),
+        }
+    }
+
+    /// The first and the last values in the time before now.
+    fn samples_in_range(&self, range: &str) -> [Samples; 2] {
+        let (number, unit) = range.split_at(range.len() - 1);
+        let minutes = number.parse::<u64>().unwrap() * if unit == "d" { 24 * 60 } else { 1 };
+        let [mut all_first, mut all_last] = [Samples::new(), Samples::new()];
+        for [first, last] in self.minutes.range((self.minute + 1).saturating_sub(minutes)..).map(|(_, both)| both) {
+            for (series, value) in first {
+                all_first.entry(series.clone()).or_insert(*value);
+            }
+            all_last.extend(last.clone());
+        }
+        [all_first, all_last]
+    }
+}
+
+fn select(samples: &Samples, selector: &str) -> BTreeMap<String, f64> {
+    let (name, label) = selector.split_once('{').unwrap_or((selector, ""));
+    let label = label.trim_end_matches('}');
+    let found = samples.iter().filter(|((series, labels), _)| series == name && labels.contains(label));
+    found.map(|((_, labels), value)| (labels.clone(), *value)).collect()
+}
+
+#[test]
+fn broker_gone_fires_for_one_day() {
+    let up = |broker: u32, role: &str| {
+        format!(
+            "mqcontainer_broker_up{{cluster=\"c\",node_id=\"a\",broker_id=\"{broker}\",broker_role=\"{role}\"}} 1\n"
+        )
+    };
+    let mut history = ScrapeHistory::default();
+    history.record_scrape(Some(up(0, "ASYNC_MASTER") + &up(1, "SLAVE")));
+    let mut alerts_after = |minutes: u64| {
+        history.advance_minutes(minutes);
+        // The other one is there, with another role.
+        history.record_scrape(Some(up(0, "SYNC_MASTER")));
+        history.alerts("BrokerGone").into_iter().collect::<Vec<_>>()
+    };
+    let expected = [r#"cluster="c",node_id="a",broker_id="1""#];
+    assert_eq!(alerts_after(0), expected);
+    assert_eq!(alerts_after(11), expected);
+    assert_eq!(alerts_after(23 * 60), expected);
+    assert!(alerts_after(60).is_empty());
+}
+
+/// While a master is away each of its slaves tells the lag.
+#[test]
+fn lag_reported_by_two_slaves_counts_once() {
+    let lag_lines = ["a\",broker_id=\"1", "a\",broker_id=\"2", "b\",broker_id=\"0"].map(|broker| {
+        format!("rocketmq_consumer_lag_messages{{cluster=\"c\",node_id=\"{broker}\",consumer_group=\"g\",topic=\"T\"}} 2000\n")
+    });
+    let mut history = ScrapeHistory::default();
+    history.record_scrape(Some(lag_lines.concat()));
+    let text = include_str!("../../../docs/operations/monitoring.md");
+    let (_, query) = text.split_once("How far is a group behind, over all brokers? | `").unwrap();
+    let (query, _) = query.split_once('`').unwrap();
+    assert_eq!(history.evaluate(query), [(r#"consumer_group="g""#.to_owned(), 4_000.0)].into());
+    assert_eq!(history.alerts("LagGrowing").len(), 2, "{:?}", history.alerts("LagGrowing"));
+}

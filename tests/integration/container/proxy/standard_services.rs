@@ -1,0 +1,78 @@
+//! What any gRPC service has: health, reflection, metrics.
+
+use mqcontainer::proxy::api::*;
+
+use super::client::*;
+use super::*;
+
+#[tokio::test]
+async fn health_follows_the_brokers() {
+    use health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let (probe, health_request) =
+        (cluster.client("").await, |service: &str| HealthCheckRequest { service: service.into() });
+    for service in ["", "apache.rocketmq.v2.MessagingService"] {
+        let response: HealthCheckResponse = probe.call("grpc.health.v1.Health/Check", &health_request(service)).await;
+        assert_eq!(response.status(), ServingStatus::Serving);
+    }
+    assert_eq!(probe.start("grpc.health.v1.Health/Check", &health_request("other")).await.status().await, "5");
+    let mut watch = probe.start("grpc.health.v1.Health/Watch", &health_request("")).await;
+    assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap().status(), ServingStatus::Serving);
+    cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
+    assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap().status(), ServingStatus::NotServing);
+}
+
+#[tokio::test]
+async fn reflection_has_every_service_with_its_imports() {
+    use mqcontainer::proxy::grpc::frames::{encode_frame, fields};
+    use reflection::{
+        server_reflection_request::MessageRequest as Question, server_reflection_response::MessageResponse as Answer, *,
+    };
+    let cluster = Cluster::start(0, "", "").await;
+    let tool = cluster.client("").await;
+    for version in ["v1", "v1alpha"] {
+        let mut call = tool.open(&format!("grpc.reflection.{version}.ServerReflection/ServerReflectionInfo")).await;
+        let mut reflect = async |query| {
+            call.write(
+                encode_frame(&ServerReflectionRequest { host: String::new(), message_request: Some(query) }),
+                false,
+            );
+            call.next::<ServerReflectionResponse>().await.unwrap().message_response.unwrap()
+        };
+        let Answer::ListServicesResponse(list) = reflect(Question::ListServices(String::new())).await else {
+            panic!("no list")
+        };
+        let mut file_names = Vec::new();
+        for service in list.service {
+            let Answer::FileDescriptorResponse(files) = reflect(Question::FileContainingSymbol(service.name)).await
+            else {
+                panic!("no file")
+            };
+            let paths = files.file_descriptor_proto.iter().flat_map(|file| fields(file, 1));
+            file_names
+                .extend(paths.map(|path| str::from_utf8(path).unwrap().rsplit(['/', '.']).nth(1).unwrap().to_owned()));
+        }
+        assert_eq!(file_names, ["service", "duration", "timestamp", "definition", "health", "reflection"]);
+        assert!(matches!(
+            reflect(Question::FileContainingSymbol("apache.rocketmq.v2.None".into())).await,
+            Answer::ErrorResponse(_)
+        ));
+    }
+}
+
+#[tokio::test]
+async fn calls_are_counted_by_method_and_code() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let client = cluster.client("c").await;
+    for topic in [TOPIC, TOPIC, "unknown"] {
+        client.call_for_code("QueryRoute", &route_request(topic)).await;
+    }
+    client.open("MadeUp").await.status().await;
+    for (method, code, count) in
+        [("QueryRoute", "OK", 2.0), ("QueryRoute", "TOPIC_NOT_FOUND", 1.0), ("unknown", "UNIMPLEMENTED", 1.0)]
+    {
+        assert_eq!(cluster.metric(&["mqcontainer_proxy_call_seconds_count", method, code]).await, count, "{code}");
+    }
+    assert_eq!(cluster.metric(&["rocketmq_proxy_up", "proxy_mode=\"local\""]).await, 1.0);
+    assert_eq!(cluster.metric(&["mqcontainer_proxy_connections"]).await, 1.0);
+}

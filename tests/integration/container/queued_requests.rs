@@ -1,0 +1,158 @@
+//! Requests that wait behind a disk that hangs: their clients may have given up or gone before their turn comes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqcontainer::container::{Serving, State};
+use mqcontainer::dispatch::Lane;
+use mqcontainer::env::Env;
+use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData};
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::remoting::CloseReason;
+use tokio::task::JoinHandle;
+
+use crate::container::faulty_disk::{Faults, FaultyDisk};
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, pull_command, until};
+
+/// A broker whose log hangs on demand. Nothing else of it does, so whatever waits is a write of messages.
+async fn start(keys: &str) -> Outcome<(Running, Arc<Faults>, String)> {
+    let port = free_port();
+    let table = format!(
+        "{}flushCommitLogThoroughInterval = \"1d\"\nflushCommitLogLeastPages = 1000000\n{keys}",
+        broker_table("a", port)
+    );
+    let dir = tempfile::tempdir()?;
+    let faults = Arc::new(Faults::default());
+    let disk = FaultyDisk { dir: dir.path().join("a/commitlog"), faults: Arc::clone(&faults) };
+    let running = Running::start_in(dir, &table, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    // As in the program: else the thread that hangs may be the one that wakes the others.
+    running.env.tasks.start_spare_worker();
+    let address = format!("127.0.0.1:{port}");
+    Peer::new().send(&address, "T", "first").await?;
+    Ok((running, faults, address))
+}
+
+fn serving(running: &Running) -> Serving {
+    match running.container.supervisor().brokers().remove(0).state {
+        State::Serving(serving) => serving,
+        other => panic!("{}", other.name()),
+    }
+}
+
+type PendingSend = JoinHandle<Result<(), String>>;
+
+fn send(address: &str, body: &str) -> PendingSend {
+    let (address, body) = (address.to_owned(), body.to_owned());
+    tokio::spawn(
+        async move { Peer::new().send(&address, "T", &body).await.map(drop).map_err(|error| error.to_string()) },
+    )
+}
+
+/// The log hangs from now on, with one message on its way into it.
+async fn hang_commit_log(faults: &Faults, address: &str) -> PendingSend {
+    faults.set_stuck(true);
+    let sending = send(address, "written");
+    until("the log is being written", || async { faults.blocked_calls() > 0 }).await;
+    sending
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn sends_that_have_waited_too_long_are_refused() -> Outcome<()> {
+    let (running, faults, address) =
+        start("waitTimeMillsInSendQueue = 50\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
+    let written = hang_commit_log(&faults, &address).await;
+    let queued: Vec<PendingSend> = (0..10).map(|number| send(&address, &number.to_string())).collect();
+    until("all wait", || async { serving(&running).handle.queued_requests() == 10 }).await;
+    // So long they wait at least.
+    tokio::time::sleep(Duration::from_millis(60)).await;
+    faults.set_stuck(false);
+    assert_eq!(written.await?, Ok(()));
+    for sending in queued {
+        let refused = sending.await?.expect_err("it came too late");
+        assert!(
+            refused.starts_with(
+                "code 2: [TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: "
+            ),
+            "{refused}"
+        );
+    }
+    let peer = Peer::new();
+    assert_eq!(peer.send(&address, "T", "after").await?.0, 2);
+    assert_eq!(peer.pull_all(&address, "T", 3).await?, ["first", "written", "after"]);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn sends_are_refused_while_one_write_lasts_too_long() -> Outcome<()> {
+    let (running, faults, address) = start("osPageCacheBusyTimeOutMills = 1\n").await?;
+    let written = hang_commit_log(&faults, &address).await;
+    // So long the write has lasted at least.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let refused = send(&address, "refused").await?.expect_err("the log takes nothing");
+    assert!(refused.starts_with("code 2: [REJECTREQUEST]system busy, start flow control for a while"), "{refused}");
+    assert!(faults.blocked_calls() > 0, "the log still hangs");
+    faults.set_stuck(false);
+    assert_eq!(written.await?, Ok(()));
+    running.stop().await;
+    Ok(())
+}
+
+fn heartbeat(group: &str) -> Command {
+    let consumer = ConsumerData { group_name: group.to_owned(), ..ConsumerData::default() };
+    let data =
+        HeartbeatData { client_id: "c".to_owned(), consumer_data_set: vec![consumer], ..HeartbeatData::default() };
+    let body = serde_json::to_vec(&data).unwrap_or_default();
+    Command { code: request::HEART_BEAT, body: Bytes::from(body).into(), ..Command::default() }
+}
+
+async fn consumer_list_code(address: &str, group: &str) -> Outcome<i32> {
+    let mut command = Command { code: request::GET_CONSUMER_LIST_BY_GROUP, ..Command::default() };
+    command.ext.set("consumerGroup", group);
+    Ok(Peer::new().ask(address, command).await?.code)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> Outcome<()> {
+    // More than there is room for news of closed connections.
+    const REGISTERED_CLIENTS: usize = 400;
+    let (running, faults, address) =
+        start("waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
+    let registered: Vec<Peer> = (0..REGISTERED_CLIENTS).map(|_| Peer::new()).collect();
+    for peer in &registered {
+        peer.call(&address, heartbeat("known")).await?;
+    }
+    assert_eq!(consumer_list_code(&address, "known").await?, 0);
+    let written = hang_commit_log(&faults, &address).await;
+    let new_clients: Vec<Arc<Peer>> = (0..20).map(|_| Arc::new(Peer::new())).collect();
+    let mut pull = pull_command("T", QueueOffset(0));
+    pull.ext.set("queueId", "1");
+    pull.ext.set("sysFlag", "6");
+    pull.ext.set("suspendTimeoutMillis", "3600000");
+    for (number, peer) in new_clients.iter().enumerate() {
+        let (peer, address) = (Arc::clone(peer), address.clone());
+        let command = if number % 2 == 0 { heartbeat("fresh") } else { pull.clone() };
+        tokio::spawn(async move { peer.ask(&address, command).await.map(drop).map_err(|error| error.to_string()) });
+    }
+    until("all wait", || async { serving(&running).handle.queued_requests() == 20 }).await;
+    let closed_connections = || serving(&running).ports[0].closed(CloseReason::Peer);
+    let before = closed_connections();
+    registered.iter().chain(new_clients.iter().map(|peer| &**peer)).for_each(|peer| peer.hang_up(&address));
+    until("they are gone", || async { closed_connections() >= before + REGISTERED_CLIENTS as u64 + 20 }).await;
+    faults.set_stuck(false);
+    assert_eq!(written.await?, Ok(()));
+
+    assert_eq!(consumer_list_code(&address, "known").await?, 1);
+    assert_eq!(consumer_list_code(&address, "fresh").await?, 1);
+    until("no pull is held", || async {
+        let Serving { handle, admission, .. } = serving(&running);
+        handle.snapshot().await.is_some_and(|snapshot| snapshot.held_pulls == 0)
+            && admission.in_flight(Lane::Fetch).0 == 0
+    })
+    .await;
+    running.stop().await;
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! "Ready" means that the next broker may be stopped: a copy is ready when it has what there is to copy.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, until};
+
+/// What one copy is sent in a second: less than the messages of these tests have, which take a few seconds then.
+const THROTTLED_REPLICATION: &str = "haFlowControlEnable = true\nmaxHaTransferByteInSecond = 65536\n";
+const MESSAGES: usize = 64;
+
+/// Sends to the first master that the NameServer names, as a group may elect another one meanwhile. Returns who took the last message.
+async fn send_messages(peer: &Peer, namesrv: &str) -> String {
+    let last_master = Cell::new(String::new());
+    for number in 0..MESSAGES {
+        let body = format!("{number} {}", "x".repeat(4_000));
+        until("a master takes the message", || async {
+            let masters = peer.route(namesrv, "TBW102").await.unwrap_or_default();
+            let Some((_, master)) = masters.first() else { return false };
+            last_master.set(master.clone());
+            peer.send(master, "T", &body).await.is_ok()
+        })
+        .await;
+    }
+    last_master.take()
+}
+
+/// Adds a broker of these keys and waits until its own page says that it is ready: at that moment it lacks nothing. Returns the page's line about it.
+async fn add_replica_and_await_ready(running: &Running, name: &str, text: &str, end: i64) -> Outcome<String> {
+    let conf = running.file("copy.conf");
+    let common = "brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n";
+    std::fs::write(&conf, format!("{common}{}", text.replace("[[broker]]", "").replace('"', "")))?;
+    let added = Peer::new().add_broker(&running.admin, &conf).await?;
+    assert_eq!(added.code, 0, "{:?}", added.remark);
+    let path = format!("/readyz?broker={name}");
+    until("the copy is ready", || async {
+        let Ok((status, text)) = running.page(&path).await else { return false };
+        let has_all =
+            replication_status(running, name).await.is_some_and(|replica| replica["end"].as_i64() >= Some(end));
+        assert!(status != 200 || has_all, "{text}");
+        status == 200
+    })
+    .await;
+    let line = running.page(&path).await?.1.lines().next().unwrap_or_default().to_owned();
+    until("all are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+    Ok(line)
+}
+
+/// `copy` of one broker on the page of /brokers.
+async fn replication_status(running: &Running, name: &str) -> Option<Value> {
+    let body: Value = serde_json::from_str(&running.page("/brokers").await.ok()?.1).ok()?;
+    let is_match =
+        |broker: &&Value| format!("{}_{}_{}", broker["cluster"], broker["name"], broker["id"]).replace('"', "") == name;
+    body["brokers"].as_array()?.iter().find(is_match).map(|broker| broker["copy"].clone())
+}
+
+fn slave_conf(port: u16, dir: &Path) -> String {
+    let store = dir.join("a-1");
+    format!("{}brokerRole = SLAVE\nbrokerId = 1\nstorePathRootDir = {}\n", broker_table("a", port), store.display())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Outcome<()> {
+    let (master, other) = (free_port(), free_port());
+    let running =
+        Running::start(&(broker_table("a", master) + THROTTLED_REPLICATION + &broker_table("b", other))).await?;
+    let peer = Peer::new();
+    let address = format!("127.0.0.1:{master}");
+    assert_eq!(send_messages(&peer, &running.namesrv).await, address);
+    let end = peer.ha_status(&address).await?.master_commit_log_max_offset;
+    let table = slave_conf(free_port(), running.folder.path());
+    let line = add_replica_and_await_ready(&running, "DefaultCluster_a_1", &table, end).await?;
+    assert_eq!(line, "DefaultCluster_a_1 serving");
+    let replica = replication_status(&running, "DefaultCluster_a_1").await.ok_or("no copy")?;
+    assert_eq!(
+        (&replica["of"], &replica["bytes_behind"], &replica["caught_up"]),
+        (&address.into(), &0.into(), &true.into())
+    );
+
+    peer.remove_broker(&running.admin, "a").await?;
+    let master_offline_line = format!("DefaultCluster_a_1 serving: its master 127.0.0.1:{master} is away\n");
+    until("it says why it is ready", || async {
+        running.page("/readyz").await.is_ok_and(|(status, text)| status == 200 && text.contains(&master_offline_line))
+    })
+    .await;
+    // Both of a name, or one by its identity.
+    assert_eq!(running.page("/readyz?broker=b").await?.1.lines().next(), Some("DefaultCluster_b_0 serving"));
+    assert_eq!(running.page("/readyz?broker=c").await?, (404, "no broker c here; /readyz lists all\n".to_owned()));
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_member_with_a_new_disk_is_ready_once_caught_up() -> Outcome<()> {
+    let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
+    let tables: Vec<String> =
+        member_tables("g", &ports, dir.path()).iter().map(|table| format!("{table}{THROTTLED_REPLICATION}")).collect();
+    let running = Running::start_in(dir, &tables.concat(), |env| env).await?;
+    until("the group is ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+        .await;
+    let peer = Peer::new();
+    let leader = send_messages(&peer, &running.namesrv).await;
+    let end = peer.ha_status(&leader).await?.master_commit_log_max_offset;
+    let replaced = ports.iter().position(|port| !leader.ends_with(&format!(":{port}"))).ok_or("no follower")?;
+    peer.remove_broker_id(&running.admin, "g", i64::try_from(replaced)?).await?;
+    std::fs::remove_dir_all(running.file(&format!("g-{replaced}")))?;
+    let name = format!("DefaultCluster_g_{replaced}");
+    let line = add_replica_and_await_ready(&running, &name, &tables[replaced], end).await?;
+    assert_eq!(line, format!("{name} (n{replaced}) serving"));
+    running.stop().await;
+    Ok(())
+}

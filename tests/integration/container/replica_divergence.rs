@@ -1,0 +1,325 @@
+//! A master that comes back with another disk than it had: its slave has the only copy, and keeps it.
+
+use std::fs;
+use std::path::Path;
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::ids::QueueOffset;
+
+use crate::container::fleet::{commit_offset, query_offset};
+use crate::container::slaves::{slave_table, until_metadata_synced};
+use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, until};
+
+/// A master, which can be taken away, and its slave in the same container.
+struct ColocatedPair {
+    running: Running,
+    peer: Peer,
+    master: String,
+    slave: String,
+    /// The master's store.
+    store: std::path::PathBuf,
+}
+
+impl ColocatedPair {
+    async fn start() -> Outcome<ColocatedPair> {
+        let (master, slave) = (free_port(), free_port());
+        let dir = tempfile::tempdir()?;
+        let tables = slave_table("a", 1, slave, dir.path()) + "slaveReadEnable = true\n";
+        let running = Running::start_in(dir, &tables, |env| env).await?;
+        let store = running.file("master");
+        fs::write(running.file("a.conf"), java_conf("a", master, &store))?;
+        let [master, slave] = [master, slave].map(|port| format!("127.0.0.1:{port}"));
+        let pair = ColocatedPair { running, peer: Peer::new(), master, slave, store };
+        pair.add_master().await?;
+        Ok(pair)
+    }
+
+    async fn add_master(&self) -> Outcome<()> {
+        let added = self.peer.add_broker(&self.running.admin, &self.running.file("a.conf")).await?;
+        assert_eq!(added.code, 0, "{:?}", added.remark);
+        Ok(())
+    }
+
+    async fn remove_master(&self) -> Outcome<()> {
+        let removed = self.peer.remove_broker(&self.running.admin, "a").await?;
+        assert_eq!(removed.code, 0, "{:?}", removed.remark);
+        self.peer.hang_up(&self.master);
+        Ok(())
+    }
+
+    /// Messages with these numbers are stored by both.
+    async fn send_and_replicate(&self, numbers: std::ops::Range<usize>) -> Outcome<()> {
+        let end = numbers.end;
+        for number in numbers {
+            self.peer.send(&self.master, "T", &number.to_string()).await?;
+        }
+        self.until_has_messages(&self.slave, end).await;
+        Ok(())
+    }
+
+    async fn until_has_messages(&self, broker: &str, messages: usize) {
+        let all: Vec<String> = (0..messages).map(|number| number.to_string()).collect();
+        until("it has all messages", || async {
+            self.peer.pull_all(broker, "T", messages).await.is_ok_and(|found| found == all)
+        })
+        .await;
+    }
+
+    /// Until /readyz has this status and says this.
+    async fn until_readyz(&self, status: u16, expected_text: &str) {
+        until("/readyz", || async {
+            self.running
+                .page("/readyz")
+                .await
+                .is_ok_and(|(actual_status, body)| actual_status == status && body.contains(expected_text))
+        })
+        .await;
+    }
+}
+
+/// A master and its slave in containers of their own, each with a NameServer.
+struct SeparatePair {
+    peer: Peer,
+    /// The container of the master, which can be taken away.
+    master_container: Option<Running>,
+    slave_container: Running,
+    ports: (u16, u16),
+    /// The master and the slave.
+    brokers: [String; 2],
+    master_config: String,
+}
+
+impl SeparatePair {
+    /// With these keys for both.
+    async fn start(keys: &str) -> Outcome<SeparatePair> {
+        let (master, slave, ports, slave_ports) =
+            (free_port(), free_port(), (free_port(), free_port()), (free_port(), free_port()));
+        let namesrv_setting =
+            format!("[container]\nnamesrvAddr = \"127.0.0.1:{};127.0.0.1:{}\"", ports.1, slave_ports.1);
+        let text = |dir: &Path, (admin, namesrv), table: &str| {
+            configuration(dir, admin, namesrv, &format!("{table}slaveReadEnable = true\n{keys}"))
+                .replacen("[container]", &namesrv_setting, 1)
+                .replacen("[namesrv]", "[namesrv]\nsupportActingMaster = true", 1)
+        };
+        let dir = tempfile::tempdir()?;
+        let slave_config = text(dir.path(), slave_ports, &slave_table("a", 1, slave, dir.path()));
+        let slave_container = Running::from_text(dir, &slave_config, slave_ports, |env| env).await?;
+        let dir = tempfile::tempdir()?;
+        let text = text(dir.path(), ports, &broker_table("a", master));
+        let master_container = Running::from_text(dir, &text, ports, |env| env).await?;
+        let brokers = [master, slave].map(|port| format!("127.0.0.1:{port}"));
+        let pair = SeparatePair {
+            peer: Peer::new(),
+            master_container: Some(master_container),
+            slave_container,
+            ports,
+            brokers,
+            master_config: text,
+        };
+        until("both are ready", || async {
+            let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
+            matches!(responses, (Ok((200, _)), Ok((200, _))))
+        })
+        .await;
+        Ok(pair)
+    }
+
+    fn master_container(&self) -> &Running {
+        self.master_container.as_ref().unwrap()
+    }
+
+    /// The master's container stops in order and comes back when its folder was changed.
+    async fn restart_master(&mut self, change: impl AsyncFnOnce(&SeparatePair, &Path) -> Outcome<()>) -> Outcome<()> {
+        let dir = self.master_container.take().ok_or("it is not there")?.stop().await;
+        self.peer.hang_up(&self.brokers[0]);
+        change(self, dir.path()).await?;
+        let master_container = Running::from_text(dir, &self.master_config, self.ports, |env| env).await?;
+        master_container.container.settled().await;
+        self.master_container = Some(master_container);
+        Ok(())
+    }
+
+    async fn stop(mut self) {
+        if let Some(master_container) = self.master_container.take() {
+            master_container.stop().await;
+        }
+        self.slave_container.stop().await;
+    }
+}
+
+fn copy_dir(from: &Path, to: &Path) -> Outcome<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => copy_dir(&entry.path(), &to.join(entry.file_name()))?,
+            false => drop(fs::copy(entry.path(), to.join(entry.file_name()))?),
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_resync() -> Outcome<()> {
+    let pair = ColocatedPair::start().await?;
+    pair.send_and_replicate(0..20).await?;
+    commit_offset(&pair.peer, &pair.master, "T", "g", 7).await?;
+    let offset = || query_offset(&pair.peer, &pair.slave, request::QUERY_CONSUMER_OFFSET, "T", "g");
+    until("the slave has the offset", || async { offset().await.is_ok_and(|offset| offset == Some(7)) }).await;
+    pair.remove_master().await?;
+    fs::remove_dir_all(&pair.store)?;
+    pair.add_master().await?;
+    pair.until_readyz(503, "a_1 serving: stands apart").await;
+    pair.until_readyz(503, "broker 1 copies nothing of this master").await;
+    let (_, body) = pair.running.page("/readyz").await?;
+    assert_eq!(body.lines().filter(|line| line.contains("give-way")).count(), 2, "both name the way out: {body}");
+    pair.peer.send(&pair.master, "other", "the new master goes on").await?;
+    pair.until_has_messages(&pair.slave, 20).await;
+    assert_eq!(offset().await?, Some(7));
+
+    // The slave's copy counts.
+    pair.remove_master().await?;
+    fs::write(pair.store.join("give-way"), "")?;
+    pair.add_master().await?;
+    pair.until_has_messages(&pair.master, 20).await;
+    pair.until_readyz(200, "a_1 serving").await;
+    assert!(!pair.store.join("give-way").exists());
+    let quarantined: Vec<_> = fs::read_dir(pair.store.join("set-aside"))?.collect::<Result<_, _>>()?;
+    assert!(quarantined.len() == 1 && quarantined[0].path().join("commitlog").is_dir(), "{quarantined:?}");
+    pair.send_and_replicate(20..25).await?;
+    pair.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Outcome<()> {
+    let pair = ColocatedPair::start().await?;
+    pair.send_and_replicate(0..10).await?;
+    let slave = pair.running.file("a-1");
+    let conf = pair.running.file("a-1.conf");
+    let port = pair.slave.trim_start_matches("127.0.0.1:").parse()?;
+    let text = java_conf("a", port, &slave).replace("brokerId=0", "brokerId=1").replace("ASYNC_MASTER", "SLAVE");
+    fs::write(&conf, text + "slaveReadEnable=true\n")?;
+    pair.remove_master().await?;
+    pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
+    for store in [&pair.store, &slave] {
+        fs::write(store.join("give-way"), "")?;
+    }
+    assert_eq!(pair.peer.add_broker(&pair.running.admin, &conf).await?.code, 0);
+    pair.add_master().await?;
+    pair.until_readyz(503, "it has nothing to copy. If both were told to give way").await;
+
+    // As it says.
+    pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
+    pair.peer.hang_up(&pair.slave);
+    let quarantined = fs::read_dir(slave.join("set-aside"))?.next().ok_or("nothing was set aside")??.path();
+    let (restored, root) = (pair.running.file("kept"), slave);
+    fs::rename(quarantined, &restored)?;
+    fs::remove_dir_all(&root)?;
+    fs::rename(restored, root)?;
+    assert_eq!(pair.peer.add_broker(&pair.running.admin, &conf).await?.code, 0);
+    pair.until_has_messages(&pair.master, 10).await;
+    pair.until_readyz(200, "a_1 serving").await;
+    pair.send_and_replicate(10..12).await?;
+    pair.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() -> Outcome<()> {
+    let pair = ColocatedPair::start().await?;
+    pair.send_and_replicate(0..10).await?;
+    pair.remove_master().await?;
+    let on_disk = pair.running.file("on-disk");
+    copy_dir(&pair.store, &on_disk)?;
+    pair.add_master().await?;
+    pair.send_and_replicate(10..20).await?;
+    pair.remove_master().await?;
+    fs::remove_dir_all(&pair.store)?;
+    fs::rename(&on_disk, &pair.store)?;
+    fs::write(pair.store.join("abort"), "")?;
+    pair.add_master().await?;
+    pair.until_has_messages(&pair.master, 20).await;
+    pair.send_and_replicate(20..22).await?;
+    let slave = pair.running.file("a-1");
+    assert!(slave.is_dir() && !slave.join("set-aside").exists(), "nothing had to be given up");
+    pair.running.stop().await;
+    Ok(())
+}
+
+/// The slave's disk is the next to be replaced, as soon as the master says that it is ready.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_only_copy() -> Outcome<()> {
+    let mut pair = SeparatePair::start("").await?;
+    for number in 0..5 {
+        pair.peer.send(&pair.brokers[0], "T", &number.to_string()).await?;
+    }
+    until("the slave has the messages", || async {
+        pair.peer.pull(&pair.brokers[1], "T", QueueOffset(0)).await.is_ok_and(|value| value.len() == 5)
+    })
+    .await;
+    let backup_dir = tempfile::tempdir()?;
+    let original_store = backup_dir.path().join("a");
+    pair.restart_master(async |_, dir| Ok(fs::rename(dir.join("a"), &original_store)?)).await?;
+    until("it says that its slave has another log", || async {
+        let (status, body) = pair.master_container().page("/readyz").await.unwrap();
+        assert_eq!(status, 503, "{body}");
+        body.contains("broker 1 copies nothing of this master")
+    })
+    .await;
+    pair.restart_master(async |_, dir| {
+        fs::remove_dir_all(dir.join("a"))?;
+        Ok(fs::rename(&original_store, dir.join("a"))?)
+    })
+    .await?;
+    until("the slave follows again", || async {
+        let responses = (pair.master_container().page("/readyz").await, pair.slave_container.page("/readyz").await);
+        matches!(responses, (Ok((200, _)), Ok((200, _))))
+    })
+    .await;
+    pair.stop().await;
+    Ok(())
+}
+
+/// The slave has acted for its master, whose own NameServer starts with it and knows nobody.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() -> Outcome<()> {
+    let keys = "totalReplicas = 2\nenableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\n\
+        brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\n";
+    let mut pair = SeparatePair::start(keys).await?;
+    let [master, slave] = pair.brokers.clone();
+    for number in 0..5 {
+        pair.peer.send(&master, "T", &number.to_string()).await?;
+    }
+    commit_offset(&pair.peer, &master, "T", "g", 1).await?;
+    let slave_has = async |peer: &Peer, offset| {
+        query_offset(peer, &slave, request::QUERY_CONSUMER_OFFSET, "T", "g")
+            .await
+            .is_ok_and(|value| value == Some(offset))
+    };
+    until("the slave has the master's offset", || slave_has(&pair.peer, 1)).await;
+    // The tables travel one by one, and an ASYNC_MASTER stops without waiting for them.
+    until_metadata_synced(&pair.peer, &master, &slave).await;
+    let own_namesrv = format!("127.0.0.1:{}", pair.ports.1);
+    let (prefix, rest) = pair.master_config.split_once("namesrvAddr = \"").ok_or("no NameServers")?;
+    let (_, rest) = rest.split_once('"').ok_or("no NameServers")?;
+    pair.master_config = format!("{prefix}namesrvAddr = \"{own_namesrv}\"{rest}");
+    pair.restart_master(async |pair, _| {
+        // The master's last table may still be on its way.
+        until("the slave has its own offset", || async {
+            commit_offset(&pair.peer, &slave, "T", "g", 4).await.unwrap();
+            slave_has(&pair.peer, 4).await
+        })
+        .await;
+        Ok(())
+    })
+    .await?;
+    until("the master serves", || async {
+        pair.master_container().page("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
+    let offset = query_offset(&pair.peer, &master, request::QUERY_CONSUMER_OFFSET, "T", "g").await?;
+    assert_eq!(offset, Some(4));
+    pair.stop().await;
+    Ok(())
+}

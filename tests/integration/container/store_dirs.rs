@@ -1,0 +1,296 @@
+//! Whose folder a store is: wrong paths are refused, and what operators do on purpose works.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use mqcontainer::container::State;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command;
+use mqcontainer::protocol::ids::QueueOffset;
+use tempfile::TempDir;
+
+use crate::child::Child;
+use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, until};
+
+/// A broker with this folder.
+fn broker_in(name: &str, port: u16, dir: &Path) -> String {
+    format!("{}storePathRootDir = \"{}\"\n", broker_table(name, port), dir.display())
+}
+
+fn slave_in(name: &str, port: u16, dir: &Path) -> String {
+    broker_in(name, port, dir) + "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n"
+}
+
+/// Why a broker does not serve; none when it does. One that has failed is started again and again, so it may be starting just now.
+async fn failure_reason(running: &Running, name: &str) -> Option<String> {
+    let state = || {
+        let brokers = running.container.supervisor().brokers();
+        brokers.into_iter().find(|broker| broker.identity.name == name).unwrap().state
+    };
+    until("it has started or failed", || async { !matches!(state(), State::Starting { .. }) }).await;
+    match state() {
+        State::Failed { reason, .. } => Some(reason.to_string()),
+        _ => None,
+    }
+}
+
+/// A container of these brokers in a folder that was used before.
+async fn start_container(dir: TempDir, tables: &str) -> Outcome<Running> {
+    Running::start_in(dir, tables, |env| env).await
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn swapped_store_directories_are_rejected_without_data_loss() -> Outcome<()> {
+    let (a, b, peer) = (free_port(), free_port(), Peer::new());
+    let running = Running::start(&(broker_table("a", a) + &broker_table("b", b))).await?;
+    peer.send(&address(a), "T", "of a").await?;
+    let offset_request = async |code: i32| {
+        let mut command = command::Command { code, ..Default::default() };
+        let fields = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")];
+        fields.iter().for_each(|(key, value)| command.ext.set(key, value));
+        peer.call(&address(a), command).await
+    };
+    offset_request(request::UPDATE_CONSUMER_OFFSET).await?;
+    let dir = running.stop().await;
+    let [dir_a, dir_b] = ["a", "b"].map(|name| dir.path().join(name));
+
+    // A master, and a slave whose master would have its log cut.
+    let running = start_container(dir, &(broker_in("a", a, &dir_b) + &slave_in("b", b, &dir_a))).await?;
+    let expected = format!(
+        "{} is the store of a (cluster DefaultCluster), and b (cluster DefaultCluster) was to open it: correct storePathRootDir, \
+         or, if the broker has been given a new name, delete {} and start again",
+        dir_a.display(),
+        dir_a.join("owner").display()
+    );
+    assert_eq!(failure_reason(&running, "b").await, Some(expected));
+    assert!(failure_reason(&running, "a").await.is_some_and(|reason| reason.contains("is the store of b")));
+
+    let dir = running.stop().await;
+    let running = start_container(dir, &(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b))).await?;
+    assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);
+
+    // The new name is meant.
+    let dir = running.stop().await;
+    fs::remove_dir_all(dir_a.join("owner"))?;
+    let running = start_container(dir, &broker_in("z", a, &dir_a)).await?;
+    assert_eq!(failure_reason(&running, "z").await, None);
+    assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);
+    assert_eq!(
+        offset_request(request::QUERY_CONSUMER_OFFSET).await?.ext.get("offset"),
+        Some("1"),
+        "groups go on there"
+    );
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_masters_store_can_seed_a_slave() -> Outcome<()> {
+    let (a, slave, peer) = (free_port(), free_port(), Peer::new());
+    let running = Running::start(&broker_table("a", a)).await?;
+    peer.send(&address(a), "T", "before").await?;
+    let dir = running.stop().await;
+    let [dir_a, copy] = ["a", "copy"].map(|name| dir.path().join(name));
+    assert!(Command::new("cp").arg("-a").args([&dir_a, &copy]).status()?.success());
+
+    let running = start_container(dir, &(broker_in("a", a, &dir_a) + &slave_in("a", slave, &copy))).await?;
+    peer.send(&address(a), "T", "after").await?;
+    let has_both_messages =
+        || async { peer.pull(&address(slave), "T", QueueOffset(0)).await.is_ok_and(|received| received.len() == 2) };
+    until("the slave has both messages", has_both_messages).await;
+    let name = |dir: &Path| {
+        let owner_marker: serde_json::Value =
+            serde_json::from_slice(&fs::read(dir.join("owner/broker.json")).unwrap()).unwrap();
+        owner_marker["copy"].as_str().unwrap().to_owned()
+    };
+    let replica_ids = (name(&dir_a), name(&copy));
+    assert_ne!(replica_ids.0, replica_ids.1, "each copy has a name of its own");
+    let dir = running.stop().await;
+    let running = start_container(dir, &(broker_in("a", a, &dir_a) + &slave_in("a", slave, &copy))).await?;
+    assert_eq!((name(&dir_a), name(&copy)), replica_ids, "and keeps it");
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_symlinked_commit_log_is_opened_only_by_its_owner() -> Outcome<()> {
+    let (a, b, peer) = (free_port(), free_port(), Peer::new());
+    let running = Running::start(&broker_table("a", a)).await?;
+    peer.send(&address(a), "T", "of a").await?;
+    let [dir_a, dir_b, link] = ["a", "b", "link"].map(|name| running.file(name));
+    symlink(dir_a.join("commitlog"), &link)?;
+    let log = format!("storePathCommitLog = \"{}\"\n", link.display());
+    let (through_link, same_name_slave) = (broker_in("b", b, &dir_b) + &log, slave_in("a", b, &dir_b) + &log);
+
+    // In another process, beside its owner.
+    let mut other = Child::start_with(&same_name_slave)?;
+    let banner = other.wait_until_ready()?;
+    let locked = "is locked: another broker uses this store; stop it or give this broker its own storePathCommitLog";
+    assert!(banner.contains(locked), "{banner}");
+    drop(other);
+
+    // In one process: whichever comes first, the other is refused.
+    let dir = running.stop().await;
+    let running = start_container(dir, &(broker_in("a", a, &dir_a) + &same_name_slave)).await?;
+    let failed = || async {
+        let brokers = running.container.supervisor().brokers();
+        brokers.iter().filter(|broker| matches!(broker.state, State::Failed { .. })).count()
+    };
+    until("one of them has failed", || async { failed().await == 1 }).await;
+
+    // Without its owner.
+    let dir = running.stop().await;
+    let running = start_container(dir, &through_link).await?;
+    assert!(failure_reason(&running, "b").await.is_some_and(|reason| reason.contains("is the store of a")));
+    let dir = running.stop().await;
+    let running = start_container(dir, &broker_in("a", a, &dir_a)).await?;
+    assert_eq!(peer.pull_all(&address(a), "T", 1).await?, ["of a"]);
+    running.stop().await;
+    Ok(())
+}
+
+/// What `mqcontainer check` says of these brokers, and whether it is content.
+fn run_check(dir: &Path, tables: &str) -> Outcome<(bool, String)> {
+    let file = dir.join("container.toml");
+    fs::write(&file, configuration(dir, free_port(), free_port(), tables))?;
+    let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer")).arg("check").arg("-c").arg(&file).output()?;
+    Ok((output.status.success(), String::from_utf8(output.stderr)?))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Outcome<()> {
+    let (port, slave, peer) = (free_port(), free_port(), Peer::new());
+    let by_id = |id: i64, port: u16, dir: &TempDir, role: &str| {
+        let path = dir.path().join("${brokerName}-${brokerId}");
+        format!("{}brokerId = {id}\nbrokerRole = \"{role}\"\n", broker_in("a", port, &path))
+    };
+    let dir = tempfile::tempdir()?;
+    // A slave that is new in the folder of its master begins empty, of course.
+    let both = by_id(0, port, &dir, "ASYNC_MASTER") + &by_id(1, slave, &dir, "SLAVE") + "slaveReadEnable = true\n";
+    let running = start_container(dir, &both).await?;
+    peer.send(&address(port), "T", "m").await?;
+    let is_replicated =
+        || async { peer.pull(&address(slave), "T", QueueOffset(0)).await.is_ok_and(|received| received.len() == 1) };
+    until("the slave has the message", is_replicated).await;
+    let dir = running.stop().await;
+    // The master and its folder are lost.
+    let [old, new] = ["a-1", "a-0"].map(|name| dir.path().join(name));
+    fs::remove_dir_all(&new)?;
+
+    let table = by_id(0, port, &dir, "ASYNC_MASTER");
+    let expected = format!(
+        "{} has no messages, but {} has some of a and no broker uses it: set storePathRootDir = {old:?}, or make {} yourself if the \
+         store is to begin empty",
+        new.display(),
+        old.display(),
+        new.display()
+    );
+    assert_eq!(run_check(dir.path(), &table)?, (false, format!("error: {expected}\n")));
+    let running = start_container(dir, &table).await?;
+    assert_eq!(failure_reason(&running, "a").await, Some(expected));
+    let dir = running.stop().await;
+    assert!(!new.exists(), "nothing was made");
+
+    let running = start_container(dir, &broker_in("a", port, &old)).await?;
+    assert_eq!(peer.pull_all(&address(port), "T", 1).await?, ["m"]);
+    let dir = running.stop().await;
+    // An empty one is meant. What releases before this one left has no mark.
+    fs::remove_dir_all(old.join("owner"))?;
+    assert!(!run_check(dir.path(), &table)?.0);
+    fs::create_dir(&new)?;
+    let running = start_container(dir, &table).await?;
+    assert_eq!(failure_reason(&running, "a").await, None);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let dir = tempfile::tempdir()?;
+    let [root, log, unmounted] = ["a", "disk", "unmounted"].map(|name| dir.path().join(name));
+    let table = broker_in("a", port, &root) + &format!("storePathCommitLog = \"{}\"\n", log.display());
+    let running = start_container(dir, &table).await?;
+    peer.send(&address(port), "T", "m").await?;
+    let dir = running.stop().await;
+    fs::rename(&log, &unmounted)?;
+    fs::create_dir(&log)?;
+
+    let expected =
+        format!("{} has no file of the commit log, but {}", log.display(), root.join("consumequeue").display());
+    for role in ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"] {
+        let (passed, stderr) = run_check(dir.path(), &(table.clone() + role))?;
+        assert!(!passed && stderr.contains(&expected), "{stderr}");
+    }
+    let running = start_container(dir, &table).await?;
+    assert!(failure_reason(&running, "a").await.is_some_and(|reason| reason.starts_with(&expected)));
+    let dir = running.stop().await;
+    assert_eq!(fs::read_dir(&log)?.count(), 0, "nothing was made where the disk belongs");
+
+    fs::remove_dir(&log)?;
+    fs::rename(&unmounted, &log)?;
+    let running = start_container(dir, &table).await?;
+    assert_eq!(peer.pull_all(&address(port), "T", 1).await?, ["m"]);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn check_detects_directories_owned_by_other_brokers() -> Outcome<()> {
+    let (a, b) = (free_port(), free_port());
+    let running = Running::start(&(broker_table("a", a) + &broker_table("b", b))).await?;
+    let dir = running.stop().await;
+    let [dir_a, dir_b, link] = ["a", "b", "link"].map(|name| dir.path().join(name));
+    symlink(&dir_a, &link)?;
+    let check = |tables: String, expected: &[&str]| -> Outcome<()> {
+        let (passed, stderr) = run_check(dir.path(), &tables)?;
+        assert_eq!((passed, stderr.lines().count()), (expected.is_empty(), expected.len()), "{stderr}");
+        assert!(stderr.lines().zip(expected).all(|(line, expected)| line.contains(expected)), "{stderr}");
+        Ok(())
+    };
+    check(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b), &[])?;
+    check(broker_in("a", a, &dir_b) + &broker_in("b", b, &dir_a), &["b is the store of b", "a is the store of a"])?;
+    let shared = format!("{} of DefaultCluster_a_1 is {} of DefaultCluster_a_0", link.display(), dir_a.display());
+    check(broker_in("a", a, &dir_a) + &slave_in("a", b, &link), &[&shared])
+}
+
+/// Each of its folders may be a disk of its own, whose `lost+found` is no topic, and only root may read, move or delete it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_and_found_directories_are_left_untouched() -> Outcome<()> {
+    let (dir, port) = (tempfile::tempdir()?, free_port());
+    let root = dir.path().join("a");
+    let [in_root, in_commit_log, in_consume_queue] =
+        ["", "commitlog", "consumequeue"].map(|name| root.join(name).join("lost+found"));
+    for lost_and_found in [&in_root, &in_commit_log, &in_consume_queue] {
+        fs::create_dir_all(lost_and_found)?;
+    }
+    let table = broker_in("a", port, &root);
+    let running = start_container(dir, &table).await?;
+    assert_eq!(failure_reason(&running, "a").await, None);
+    assert!(in_consume_queue.is_dir(), "a start without a log has deleted it");
+    Peer::new().send(&address(port), "T", "x").await?;
+    let dir = running.stop().await;
+
+    // All that is in the store is set aside.
+    fs::write(root.join("give-way"), "")?;
+    let running = start_container(dir, &table).await?;
+    assert_eq!(failure_reason(&running, "a").await, None);
+    assert!(in_root.is_dir() && in_commit_log.is_dir());
+    running.stop().await;
+    Ok(())
+}
+
+#[test]
+fn a_check_reads_the_certificate_of_the_proxy() -> Outcome<()> {
+    let dir = tempfile::tempdir()?;
+    let table = format!("[proxy]\ntlsTestModeEnable = false\ntlsCertPath = {:?}\n", dir.path().join("absent.crt"));
+    let (passed, stderr) = run_check(dir.path(), &table)?;
+    assert!(!passed && stderr.contains("absent.crt: No such file"), "{stderr}");
+    Ok(())
+}

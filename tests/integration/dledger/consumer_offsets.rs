@@ -1,0 +1,126 @@
+//! Where consumers of a DLedger group stand outlives the members.
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
+use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+
+use super::group::{Group, commit_log_bytes};
+use super::{ALL_MEMBERS, Producer, TOPIC, all_except};
+use crate::support::{DEADLINE, Outcome, Peer, until};
+
+const QUEUE: QueueId = QueueId(0);
+
+async fn commit(peer: &Peer, address: &str, offset: i64) -> Outcome<()> {
+    let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
+    let commit_offset = QueueOffset(offset);
+    UpdateConsumerOffsetRequest { consumer_group: "c", topic: TOPIC, queue_id: QUEUE, commit_offset }
+        .encode(&mut command.ext);
+    peer.call(address, command).await.map(drop)
+}
+
+async fn committed(peer: &Peer, address: &str) -> Outcome<i64> {
+    let mut command = Command { code: request::QUERY_CONSUMER_OFFSET, ..Command::default() };
+    let set_zero_if_not_found = Some(false);
+    QueryConsumerOffsetRequest { consumer_group: "c", topic: TOPIC, queue_id: QUEUE, set_zero_if_not_found }
+        .encode(&mut command.ext);
+    Ok(OffsetResponse::decode(&peer.call(address, command).await?.ext)?.offset.0)
+}
+
+/// How often a member's log says that the consumers stand there.
+fn count_offset_records(group: &Group, member: u32, offset: i64) -> usize {
+    let record = format!("\"{TOPIC}@c\":{{\"0\":{offset}}}");
+    commit_log_bytes(&group.root(member)).windows(record.len()).filter(|bytes| *bytes == record.as_bytes()).count()
+}
+
+/// Commits with whoever leads until all members have a record of it.
+async fn commit_until_replicated(peer: &Peer, group: &Group, offset: i64) {
+    until("a record of the offset with every member", || async {
+        let leader = group.leader(&ALL_MEMBERS).await;
+        commit(peer, &group.address(leader), offset).await.is_ok()
+            && ALL_MEMBERS.iter().all(|member| count_offset_records(group, *member, offset) > 0)
+    })
+    .await;
+}
+
+/// What whoever leads among these says. It may lead no more when it is asked, on a busy machine at any time.
+async fn offset_at_leader(peer: &Peer, group: &Group, candidates: &[u32]) -> Outcome<i64> {
+    let querying = async {
+        loop {
+            if let Ok(offset) = committed(peer, &group.address(group.leader(candidates).await)).await {
+                return offset;
+            }
+        }
+    };
+    Ok(tokio::time::timeout(DEADLINE, querying).await?)
+}
+
+/// No file of offsets is written in time, and who leads does so until it is stopped, on a loaded machine too.
+const SETTINGS: &str = "flushConsumerOffsetInterval = 3600000\nraft.election_timeout_millis = [2500, 3500]";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_survive_killing_all_members() -> Outcome<()> {
+    let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: Vec::new() };
+    let mut group = Group::new(3, SETTINGS)?;
+    group.start_all().await?;
+    producer.send(&group, &ALL_MEMBERS, 20).await?;
+    for offset in [7, 8] {
+        commit_until_replicated(&producer.peer, &group, offset).await;
+    }
+    for member in ALL_MEMBERS {
+        group.kill(member).await;
+    }
+    group.start_all().await?;
+    assert_eq!(offset_at_leader(&producer.peer, &group, &ALL_MEMBERS).await?, 8);
+    group.stop_all().await;
+    Ok(())
+}
+
+/// Stops whoever leads, alone or with all others, right after two commits, of which the second has missed its turn. Who stops waits half a second for
+/// the others, which may be too short for a busy machine: then it is done again with the next offsets. Returns who led, and the offset.
+async fn commit_then_stop_leader(peer: &Peer, group: &mut Group, from: i64, all_at_once: bool) -> Outcome<(u32, i64)> {
+    let stopping = async {
+        for offset in (from..).step_by(2) {
+            let leader = group.leader(&ALL_MEMBERS).await;
+            let address = group.address(leader);
+            let is_committed =
+                commit(peer, &address, offset).await.is_ok() && commit(peer, &address, offset + 1).await.is_ok();
+            match all_at_once {
+                true => group.stop_all().await,
+                false => group.stop(leader).await,
+            }
+            if is_committed
+                && all_except(leader).iter().all(|member| count_offset_records(group, *member, offset + 1) > 0)
+            {
+                return Ok((leader, offset + 1));
+            }
+            match all_at_once {
+                true => group.start_all().await?,
+                false => group.start(leader).await?,
+            }
+        }
+        unreachable!("there is always a next offset")
+    };
+    tokio::time::timeout(DEADLINE, stopping).await?
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn graceful_shutdown_replicates_the_newest_offsets() -> Outcome<()> {
+    let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: Vec::new() };
+    let mut group = Group::new(3, SETTINGS)?;
+    group.start_all().await?;
+    producer.send(&group, &ALL_MEMBERS, 20).await?;
+    let (leader, newest) = commit_then_stop_leader(&producer.peer, &mut group, 3, false).await?;
+    assert_eq!(offset_at_leader(&producer.peer, &group, &all_except(leader)).await?, newest);
+    group.start(leader).await?;
+
+    // All at once; then the one that had led is away.
+    let (leader, newest) = commit_then_stop_leader(&producer.peer, &mut group, newest + 1, true).await?;
+    let others = all_except(leader);
+    for member in &others {
+        group.start(*member).await?;
+    }
+    assert_eq!(offset_at_leader(&producer.peer, &group, &others).await?, newest);
+    group.stop_all().await;
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! A member whose disk has lost a message that the others have.
+
+use std::fs;
+
+use super::group::Group;
+use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};
+use crate::support::{Outcome, Peer, until};
+
+/// Its log goes on furthest, so it is elected; but it hands over as soon as another one can lead, and consumers get every message.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_with_corrupt_message_leads_only_while_no_other_can() -> Outcome<()> {
+    const BODY: &str = "a message that one disk will lose";
+    let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
+    group.start_all().await?;
+    let corrupt = group.leader(&ALL_MEMBERS).await;
+    let others = all_except(corrupt);
+    let (lagging, other) = (others[0], others[1]);
+    let peer = Peer::new();
+    peer.send(&group.address(corrupt), TOPIC, BODY).await?;
+    group.wait_for_equal_logs().await;
+    group.kill(lagging).await;
+    let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: vec![BODY.to_owned()] };
+    producer.send(&group, &[corrupt, other], 3).await?;
+    group.kill(other).await;
+    group.kill(corrupt).await;
+
+    let root = group.root(corrupt);
+    let log = root.join("commitlog/00000000000000000000");
+    let mut bytes = fs::read(&log)?;
+    let at = bytes.windows(BODY.len()).position(|bytes| bytes == BODY.as_bytes()).unwrap();
+    bytes[at..at + 4].copy_from_slice(b"lost");
+    fs::write(&log, &bytes)?;
+    // So that the start reads all of the log.
+    fs::remove_dir_all(root.join("consumequeue"))?;
+
+    group.start(corrupt).await?;
+    group.start(lagging).await?;
+    until("the other one leads", async || group.leader(&[corrupt, lagging]).await == lagging).await;
+    let wanted = producer.acknowledged.len();
+    let found = peer.pull_all(&group.address(lagging), TOPIC, wanted).await?;
+    assert_eq!(found, producer.acknowledged);
+    assert!(root.join("lostMessages").exists());
+    group.stop_all().await;
+    Ok(())
+}
+
+/// Its first start ends with a table that cannot be read. The one after that must not vote as if nothing were missing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn suspected_log_loss_survives_a_failed_start() -> Outcome<()> {
+    let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
+    group.start_all().await?;
+    let leader = group.leader(&ALL_MEMBERS).await;
+    let peer = Peer::new();
+    // More than a file of the log holds.
+    for _ in 0..25 {
+        peer.send(&group.address(leader), TOPIC, &"m".repeat(60_000)).await?;
+    }
+    group.stop(leader).await;
+    for member in all_except(leader) {
+        group.kill(member).await;
+    }
+    let root = group.root(leader);
+    for file in fs::read_dir(root.join("commitlog"))? {
+        let file = file?;
+        if file.file_name() != "00000000000000000000" {
+            fs::remove_file(file.path())?;
+        }
+    }
+    let suspects_log_loss = || fs::read_to_string(root.join("raftState")).unwrap().contains("doubt=anything");
+    assert!(!suspects_log_loss());
+
+    let topics = root.join("config/topics.json");
+    let (original, backup) = (fs::read(&topics)?, topics.with_extension("json.bak"));
+    fs::write(&topics, "{")?;
+    fs::write(&backup, "{")?;
+    assert!(group.start(leader).await.is_err());
+    assert!(!suspects_log_loss());
+    fs::write(&topics, original)?;
+    group.start(leader).await?;
+    assert!(suspects_log_loss());
+    group.stop_all().await;
+    Ok(())
+}

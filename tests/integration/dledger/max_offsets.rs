@@ -1,0 +1,60 @@
+//! What members that have just started say of the ends of their queues.
+
+use std::error::Error;
+
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::offset::OffsetResponse;
+use mqcontainer::raft::Role;
+
+use super::group::Group;
+use super::{ALL_MEMBERS, Producer, TOPIC, response_code};
+use crate::support::{DEADLINE, Outcome, Peer, until};
+
+/// Where queue 0 ends, once the member says so.
+async fn max_offset(peer: &Peer, address: &str) -> Outcome<i64> {
+    let mut query = Command { code: request::GET_MAX_OFFSET, ..Command::default() };
+    query.ext.set("topic", TOPIC);
+    query.ext.set("queueId", "0");
+    let retrying = async {
+        loop {
+            match peer.call(address, query.clone()).await {
+                Ok(response) => return Ok::<_, Box<dyn Error>>(OffsetResponse::decode(&response.ext)?.offset.0),
+                Err(error) if response_code(&*error) == Some(response::SYSTEM_BUSY) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    };
+    tokio::time::timeout(DEADLINE, retrying).await?
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_member_reports_max_offset_only_once_known() -> Outcome<()> {
+    let mut producer = Producer { peer: Peer::new(), sent: 0, acknowledged: Vec::new() };
+    let mut group = Group::new(3, "")?;
+    group.start_all().await?;
+    let leader = producer.send(&group, &ALL_MEMBERS, 100).await?;
+    // One that was refused may be there all the same.
+    let expected_range = 100..=i64::try_from(producer.sent)?;
+    for member in ALL_MEMBERS {
+        group.kill(member).await;
+    }
+    // Alone it cannot know. NameServers may name it as the leader for a while.
+    group.start(leader).await?;
+    let address = group.address(leader);
+    let early_query =
+        tokio::spawn(async move { max_offset(&Peer::new(), &address).await.map_err(|error| error.to_string()) });
+    until("it has asked for votes", || async {
+        group.raft_status(leader).is_some_and(|raft_status| raft_status.role == Role::PreCandidate)
+    })
+    .await;
+    for member in ALL_MEMBERS.into_iter().filter(|member| *member != leader) {
+        group.start(member).await?;
+        let max_offset = max_offset(&producer.peer, &group.address(member)).await?;
+        assert!(expected_range.contains(&max_offset), "{max_offset} at {member}");
+    }
+    let max_offset = early_query.await??;
+    assert!(expected_range.contains(&max_offset), "{max_offset}");
+    group.stop_all().await;
+    Ok(())
+}

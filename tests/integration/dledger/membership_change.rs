@@ -1,0 +1,177 @@
+//! The steps of docs/deployment/dledger.md that change who is in a DLedger group, with real containers: from three members to five and back, with a restart
+//! of old files in between, and a machine that is replaced. An application sends and consumes all the time.
+
+use std::path::Path;
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+
+use crate::application::Application;
+use crate::support::{Outcome, Peer, Running, configuration, free_port, member_tables, until};
+
+/// One DLedger group, its NameServer in the first container.
+struct Members {
+    peer: Peer,
+    namesrv: String,
+    /// Where clients reach the members.
+    ports: Vec<u16>,
+}
+
+impl Members {
+    fn address(&self, member: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[member])
+    }
+
+    /// `dLegerPeers` with these members.
+    fn peer_list(&self, members: &[usize]) -> String {
+        let peer = |member: &usize| format!("n{member}-127.0.0.1:{}", self.ports[*member] + 1);
+        members.iter().map(peer).collect::<Vec<_>>().join(";")
+    }
+
+    async fn leader(&self) -> Option<String> {
+        Some(self.peer.route(&self.namesrv, "TBW102").await.ok()?.pop()?.1)
+    }
+
+    /// `mqadmin updateBrokerConfig -k dLegerPeers` at these members, the leader last.
+    async fn send_peer_list(&self, peer_list: &str, members: &[usize]) -> bool {
+        let command = || Command {
+            code: request::UPDATE_BROKER_CONFIG,
+            body: format!("dLegerPeers={peer_list}").into_bytes().into(),
+            ..Command::default()
+        };
+        let Some(leader) = self.leader().await else { return false };
+        let mut addresses: Vec<String> = members.iter().map(|member| self.address(*member)).collect();
+        addresses.sort_by_key(|address| *address == leader);
+        for address in addresses {
+            if self.peer.call(&address, command()).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The same until these vote, as the members have it on disk.
+    async fn change_voters(&self, members: &[usize], state_files: &[&Path]) {
+        let (peer_list, voters) =
+            (self.peer_list(members), members.iter().map(|member| format!("n{member}")).collect::<Vec<_>>());
+        let voters = format!("\nvoters={}\n", voters.join(";"));
+        let is_done =
+            || state_files.iter().all(|store| std::fs::read_to_string(store).is_ok_and(|text| text.contains(&voters)));
+        until("the voters are those of the list", || async {
+            is_done() || {
+                self.send_peer_list(&peer_list, members).await;
+                is_done()
+            }
+        })
+        .await;
+    }
+
+    /// A container with one more member, which has an empty folder and begins as a learner.
+    async fn join(&self, member: usize, ports: &[u16]) -> Outcome<Running> {
+        let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
+        let table = member_tables("g", ports, dir.path()).swap_remove(member);
+        let learner_settings = format!("slaveReadEnable = true\nraft.learners = [\"n{member}\"]\n");
+        let text = configuration(dir.path(), container_ports.0, container_ports.1, &(table + &learner_settings));
+        let text = text.replacen("[container]", &format!("[container]\nnamesrvAddr = \"{}\"", self.namesrv), 1);
+        Running::from_text(dir, &text, container_ports, |env| env).await
+    }
+}
+
+async fn wait_until_ready(running: &Running) {
+    until("all members are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+        .await;
+}
+
+fn raft_state_file(running: &Running, member: usize) -> std::path::PathBuf {
+    running.file(&format!("g-{member}/raftState"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Outcome<()> {
+    let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
+    let ports: Vec<u16> = (0..5).map(|_| free_port()).collect();
+    let text = configuration(
+        dir.path(),
+        container_ports.0,
+        container_ports.1,
+        &member_tables("g", &ports[..3], dir.path()).concat(),
+    );
+    let first = Running::from_text(dir, &text, container_ports, |env| env).await?;
+    let group = Members { peer: Peer::new(), namesrv: first.namesrv.clone(), ports };
+    let application = Application::start(&group.namesrv, &["g"]);
+    application.wait_for_acks("g", 20).await;
+    wait_until_ready(&first).await;
+
+    let mut joined = Vec::new();
+    for member in [3, 4] {
+        let new_container = group.join(member, &group.ports[..=member]).await?;
+        let state_files = [
+            raft_state_file(&first, 0),
+            raft_state_file(&first, 1),
+            raft_state_file(&first, 2),
+            raft_state_file(&new_container, member),
+        ];
+        group
+            .change_voters(&(0..=member).collect::<Vec<_>>(), &state_files.each_ref().map(|path| path.as_path()))
+            .await;
+        wait_until_ready(&new_container).await;
+        joined.push(new_container);
+    }
+    application.wait_for_acks("g", 20).await;
+
+    // The files of the first container have three members still. Only with the two others is there a majority now.
+    let first = Running::from_text(first.stop().await, &text, container_ports, |env| env).await?;
+    application.wait_for_acks("g", 5).await;
+    for member in [0, 1] {
+        assert_eq!(group.peer.remove_broker_id(&first.admin, "g", member).await?.code, 0);
+    }
+    application.wait_for_acks("g", 20).await;
+    let first = Running::from_text(first.stop().await, &text, container_ports, |env| env).await?;
+    application.wait_for_acks("g", 5).await;
+    wait_until_ready(&first).await;
+
+    // Back: a member goes, then its vote.
+    for member in [4, 3] {
+        joined.pop().ok_or("it has joined")?.stop().await;
+        let state_files = [raft_state_file(&first, 0), raft_state_file(&first, 1), raft_state_file(&first, 2)];
+        group.change_voters(&(0..member).collect::<Vec<_>>(), &state_files.each_ref().map(|path| path.as_path())).await;
+    }
+    assert_eq!(group.peer.remove_broker_id(&first.admin, "g", 0).await?.code, 0);
+    application.wait_for_acks("g", 20).await;
+    application.finish().await;
+    first.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_rejoins_from_another_host_with_an_empty_disk() -> Outcome<()> {
+    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
+    let dir = tempfile::tempdir()?;
+    let first = Running::start_in(dir, "", |env| env).await?;
+    let dir = first.folder.path().to_owned();
+    for (member, table) in member_tables("g", &ports, &dir).iter().enumerate() {
+        let conf = first.file(&format!("{member}.conf"));
+        let lines = table.replace("[[broker]]", "").replace('"', "").replace(" = ", "=");
+        std::fs::write(&conf, format!("brokerIP1=127.0.0.1\nmappedFileSizeCommitLog=16777216\n{lines}"))?;
+        assert_eq!(Peer::new().add_broker(&first.admin, &conf).await?.code, 0);
+    }
+    let mut group = Members { peer: Peer::new(), namesrv: first.namesrv.clone(), ports };
+    let application = Application::start(&group.namesrv, &["g"]);
+    application.wait_for_acks("g", 20).await;
+    wait_until_ready(&first).await;
+
+    // The machine of n2 is lost. The new one has another address.
+    assert_eq!(group.peer.remove_broker_id(&first.admin, "g", 2).await?.code, 0);
+    group.ports[2] = free_port();
+    let new_container = group.join(2, &group.ports).await?;
+    let peer_list = group.peer_list(&[0, 1, 2]);
+    until("the others know where it is", || async { group.send_peer_list(&peer_list, &[0, 1]).await }).await;
+    wait_until_ready(&new_container).await;
+    // It counts: without it there is no majority.
+    assert_eq!(group.peer.remove_broker_id(&first.admin, "g", 0).await?.code, 0);
+    application.wait_for_acks("g", 20).await;
+    application.finish().await.assert_stored_on("g", &group.address(2)).await;
+    new_container.stop().await;
+    first.stop().await;
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Topics and groups of a DLedger group: what was acknowledged is there at whoever leads, with its settings, and a deleted topic begins anew.
+
+use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer::protocol::body::topic::TopicConfig;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::group_admin::GroupRequest;
+use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
+use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::protocol::json;
+
+use super::group::Group;
+use super::{LONG_ELECTION_TIMEOUT, response_code, send_to_new_leader};
+use crate::support::{DEADLINE, Outcome, Peer, send_command, until};
+
+struct AdminClient<'a> {
+    peer: &'a Peer,
+    group: &'a Group,
+    leader: u32,
+}
+
+impl AdminClient<'_> {
+    /// Asks until the group has agreed: on a busy machine a change may not be committed in time, and each of these may be made again.
+    async fn call(&self, command: Command) -> Outcome<Command> {
+        let retrying = async {
+            loop {
+                let response = self.peer.ask(&self.group.address(self.leader), command.clone()).await?;
+                if !matches!(response.code, response::SYSTEM_ERROR | response::SYSTEM_BUSY) {
+                    return Ok(response);
+                }
+            }
+        };
+        tokio::time::timeout(DEADLINE, retrying).await?
+    }
+
+    async fn create_topic(&self, topic: &str, queues: i32) -> Outcome<i32> {
+        let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+        CreateTopicRequest {
+            topic,
+            default_topic: Some("TBW102"),
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            perm: 6,
+            topic_filter_type: "SINGLE_TAG",
+            topic_sys_flag: None,
+            order: true,
+            attributes: None,
+            force: false,
+        }
+        .encode(&mut command.ext);
+        Ok(self.call(command).await?.code)
+    }
+
+    async fn delete_topic(&self, topic: &str) -> Outcome<i32> {
+        let mut command = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
+        TopicRequest { topic }.encode(&mut command.ext);
+        Ok(self.call(command).await?.code)
+    }
+
+    /// Queues of a topic; none when it is not there.
+    async fn queue_count(&self, topic: &str) -> Outcome<Option<i32>> {
+        let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
+        TopicConfigRequest { topic, logical: None }.encode(&mut command.ext);
+        let response = self.call(command).await?;
+        if response.code == response::TOPIC_NOT_EXIST {
+            return Ok(None);
+        }
+        let config: TopicConfig = json::from_java(&response.body.to_bytes())?;
+        Ok(Some(config.write_queue_nums))
+    }
+
+    async fn create_group(&self, group: &str, max_retries: i32) -> Outcome<i32> {
+        let config = SubscriptionGroupConfig {
+            group_name: group.to_owned(),
+            retry_max_times: max_retries,
+            ..SubscriptionGroupConfig::default()
+        };
+        let code = request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+        Ok(self.call(Command { code, body: json::to_java(&config).into(), ..Command::default() }).await?.code)
+    }
+
+    async fn max_retries(&self, group: &str) -> Outcome<i32> {
+        let mut command = Command { code: request::GET_SUBSCRIPTIONGROUP_CONFIG, ..Command::default() };
+        GroupRequest { group }.encode(&mut command.ext);
+        let config: SubscriptionGroupConfig = json::from_java(&self.call(command).await?.body.to_bytes())?;
+        Ok(config.retry_max_times)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> Outcome<()> {
+    let peer = Peer::new();
+    // Whoever leads is to lead on until it is killed, on a loaded machine too.
+    let mut group = Group::new(3, "flushDiskType = \"SYNC_FLUSH\"\nraft.election_timeout_millis = [2500, 3500]")?;
+    group.start_all().await?;
+    let first = group.leader(&[0, 1, 2]).await;
+    let admin = AdminClient { peer: &peer, group: &group, leader: first };
+    assert_eq!((admin.create_topic("made", 3).await?, admin.create_group("g", 7).await?), (0, 0));
+    for body in ["a", "b"] {
+        assert_eq!(admin.call(send_command("old", None, body.into())).await?.code, 0);
+    }
+    assert_eq!((admin.delete_topic("old").await?, admin.create_topic("made", 5).await?), (0, 0));
+    group.kill(first).await;
+
+    let others: Vec<u32> = (0..3).filter(|member| *member != first).collect();
+    let second = group.leader(&others).await;
+    let admin = AdminClient { peer: &peer, group: &group, leader: second };
+    assert_eq!(
+        (admin.queue_count("made").await?, admin.max_retries("g").await?, admin.queue_count("old").await?),
+        (Some(5), 7, None)
+    );
+    // Not before the deletion is through, which is not known to be committed when the new leader begins.
+    match send_to_new_leader(&peer, &group.address(second), "old", "c").await {
+        // Behind a slow sync it is committed later; the pull below shows its number.
+        Err(error) if response_code(&*error) == Some(response::SYSTEM_ERROR) => {}
+        sent => assert_eq!(sent?, QueueOffset(0)),
+    }
+    group.start(first).await?;
+    group.wait_for_equal_logs().await;
+    group.stop_all().await;
+
+    // All of them begin with their files, and what the log has behind these.
+    group.start_all().await?;
+    let third = group.leader(&[0, 1, 2]).await;
+    let admin = AdminClient { peer: &peer, group: &group, leader: third };
+    assert_eq!((admin.queue_count("made").await?, admin.max_retries("g").await?), (Some(5), 7));
+    assert_eq!(peer.pull_all(&group.address(third), "old", 1).await?, ["c"]);
+    group.stop_all().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_request_mode_is_replicated_and_survives_failover() -> Outcome<()> {
+    let (peer, mut group) = (Peer::new(), Group::new(3, LONG_ELECTION_TIMEOUT)?);
+    group.start_all().await?;
+    let first = group.leader(&[0, 1, 2]).await;
+    let admin = AdminClient { peer: &peer, group: &group, leader: first };
+    assert_eq!((admin.create_topic("t", 1).await?, admin.create_group("g", 7).await?), (0, 0));
+    let body = br#"{"consumerGroup":"g","mode":"POP","popShareQueueNum":0,"topic":"t"}"#.to_vec().into();
+    assert_eq!(
+        admin.call(Command { code: request::SET_MESSAGE_REQUEST_MODE, body, ..Command::default() }).await?.code,
+        0
+    );
+    let has_pop_mode = async |address: String| {
+        let response =
+            peer.call(&address, Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() });
+        response.await.is_ok_and(|response| String::from_utf8_lossy(&response.body.to_bytes()).contains("POP"))
+    };
+    let others: Vec<u32> = (0..3).filter(|member| *member != first).collect();
+    for member in &others {
+        until("a follower has the mode", || has_pop_mode(group.address(*member))).await;
+    }
+    group.kill(first).await;
+    let second = group.leader(&others).await;
+    assert!(has_pop_mode(group.address(second)).await);
+    group.stop_all().await;
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! Two masters of one name: which of them clients find, and what the other one hears.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use mqcontainer::env::mailbox::{self, Receiver, Sender};
+use mqcontainer::namesrv::Settings;
+use mqcontainer::protocol::codes::request as code;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::remoting::{self, Connection, ReplySlot, Request, Service};
+
+use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
+
+/// A broker as far as a NameServer asks it.
+struct FakeBroker {
+    address: SocketAddr,
+    /// What it was told oneway.
+    pushes: Receiver<Command>,
+    /// Whether it takes requests and answers none.
+    hangs: Arc<AtomicBool>,
+}
+
+struct FakeBrokerService {
+    is_master: bool,
+    address: SocketAddr,
+    uptime: &'static str,
+    log_end: u64,
+    pushes: Sender<Command>,
+    hangs: Arc<AtomicBool>,
+    pending_replies: Mutex<Vec<ReplySlot>>,
+}
+
+const HOUR: &str = "[ 0 days, 1 hours, 0 minutes, 1 seconds ]";
+const MINUTE: &str = "[ 0 days, 0 hours, 1 minutes, 0 seconds ]";
+const SECOND: &str = "[ 0 days, 0 hours, 0 minutes, 1 seconds ]";
+
+impl Service for FakeBrokerService {
+    fn request(&self, Request { command, reply, .. }: Request) {
+        if self.hangs.load(Ordering::Relaxed) {
+            return self.pending_replies.lock().unwrap().push(reply);
+        }
+        let mut response = Command::default();
+        match command.code {
+            code::EXCHANGE_BROKER_HA_INFO if self.is_master => response.ext.set("masterAddress", self.address),
+            code::EXCHANGE_BROKER_HA_INFO => {}
+            code::GET_BROKER_RUNTIME_INFO => {
+                let table = format!("{{\"runtime\":\"{}\",\"commitLogMaxOffset\":\"{}\"}}", self.uptime, self.log_end);
+                response.body = format!("{{\"table\":{table}}}").into_bytes().into();
+            }
+            _ => return self.pushes.try_send(command).unwrap(),
+        }
+        reply.respond(response);
+    }
+
+    fn closed(&self, _connection: &Connection) {}
+}
+
+impl FakeBroker {
+    fn start(harness: &Harness, (uptime, log_end): (&'static str, u64), is_master: bool) -> FakeBroker {
+        let (sender, pushes) = mailbox::bounded(16);
+        let listener = remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
+        let address = listener.local_addr();
+        let hangs = Arc::<AtomicBool>::default();
+        let (push_sender, pending_replies) = (sender, Mutex::default());
+        let service = FakeBrokerService {
+            is_master,
+            address,
+            uptime,
+            log_end,
+            pushes: push_sender,
+            hangs: Arc::clone(&hangs),
+            pending_replies,
+        };
+        listener.serve(&"broker".into(), Arc::new(service), &harness.transport, &harness.env.tasks);
+        FakeBroker { address, pushes, hangs }
+    }
+}
+
+async fn register(harness: &Harness, server: &NameServer, address: SocketAddr, id: i64, state_version: i64) -> Command {
+    let mut command = request(code::REGISTER_BROKER, &[("brokerName", "a"), ("clusterName", "c")]);
+    command.ext.set("brokerAddr", address);
+    command.ext.set("brokerId", id);
+    command.ext.set("haServerAddr", "h:2");
+    let mut body = registration_body(1, &["T", "U"]);
+    body.topic_config_serialize_wrapper.data_version.state_version = state_version;
+    harness.call(server, Command { body: body.encode().into(), ..command }).await
+}
+
+/// Registers `first`, then `second`, and says who is the master and what the second one heard.
+async fn register_both(
+    first: SocketAddr,
+    second: SocketAddr,
+    harness: &Harness,
+    (id, state_version): (i64, i64),
+) -> (bool, Command) {
+    let home = tempfile::tempdir().unwrap();
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    assert_eq!(register(harness, &server, first, 0, 0).await.code, 0);
+    if id > 0 {
+        assert_eq!(register(harness, &server, second, id, state_version).await.code, 0);
+    }
+    let response = register(harness, &server, second, 0, state_version).await;
+    let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
+    let members = harness.call_formatted(&server, members).await;
+    server.stop().await;
+    (members.contains(&format!("\"0\":\"{second}\"")), response)
+}
+
+#[tokio::test]
+async fn master_with_longer_uptime_wins() {
+    let harness = Harness::new();
+    let old = FakeBroker::start(&harness, (HOUR, 100), true);
+    let mut new = FakeBroker::start(&harness, (SECOND, 500), true);
+    let (is_new, response) = register_both(old.address, new.address, &harness, (0, 0)).await;
+    let remark = response.remark.unwrap_or_default();
+    assert!(!is_new && response.code == 1 && remark.contains(&old.address.to_string()), "{remark}");
+    assert_eq!(response.ext.get("masterAddr").map(str::to_owned), Some(old.address.to_string()));
+
+    // A NameServer that has just started hears of the new one first; that one is told to ask again.
+    let (is_old, response) = register_both(new.address, old.address, &harness, (0, 0)).await;
+    assert!(is_old && response.code == 0, "{:?}", response.remark);
+    let push = tokio::time::timeout(DEADLINE, new.pushes.recv()).await.unwrap().unwrap();
+    assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
+}
+
+#[tokio::test]
+async fn longer_log_wins_when_uptimes_are_similar() {
+    let harness = Harness::new();
+    // Both hosts were without power, and that of the old copy was faster.
+    let mut stale = FakeBroker::start(&harness, (MINUTE, 100), true);
+    let master = FakeBroker::start(&harness, (SECOND, 500), true);
+    let (is_master, response) = register_both(stale.address, master.address, &harness, (0, 0)).await;
+    assert!(is_master && response.code == 0, "{:?}", response.remark);
+    let push = tokio::time::timeout(DEADLINE, stale.pushes.recv()).await.unwrap().unwrap();
+    assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
+    let (is_stale, response) = register_both(master.address, stale.address, &harness, (0, 0)).await;
+    let remark = response.remark.unwrap_or_default();
+    assert!(!is_stale && remark.contains("has more in its log than this one"), "{remark}");
+}
+
+#[tokio::test]
+async fn unresponsive_master_stays_registered_and_the_other_retries() {
+    let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
+    let master = FakeBroker::start(&harness, (HOUR, 500), true);
+    let stale = FakeBroker::start(&harness, (SECOND, 100), true);
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    assert_eq!(register(&harness, &server, master.address, 0, 0).await.code, 0);
+
+    master.hangs.store(true, Ordering::Relaxed);
+    let response = register(&harness, &server, stale.address, 0, 0).await;
+    let (remark, master_address) = (response.remark.unwrap_or_default(), response.ext.get("masterAddr"));
+    // Named a master, it would stay out after a minute; but perhaps that one never comes back.
+    assert!(response.code == 2 && master_address.is_none() && remark.ends_with("try again"), "{remark}");
+    let members = request(code::GET_BROKER_MEMBER_GROUP, &[("clusterName", "c"), ("brokerName", "a")]);
+    let members = harness.call_formatted(&server, members).await;
+    assert!(members.contains(&format!("\"0\":\"{}\"", master.address)), "{members}");
+
+    master.hangs.store(false, Ordering::Relaxed);
+    let response = register(&harness, &server, stale.address, 0, 0).await;
+    assert_eq!(response.ext.get("masterAddr").map(str::to_owned), Some(master.address.to_string()));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn moved_or_promoted_master_is_accepted_at_once() {
+    let harness = Harness::new();
+    let old = FakeBroker::start(&harness, (HOUR, 500), true);
+    let new = FakeBroker::start(&harness, (SECOND, 100), true);
+    let closed_address = {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.local_addr().unwrap()
+    };
+    let demoted = FakeBroker::start(&harness, (HOUR, 500), false);
+    for (case, previous_master, id_and_state_version) in [
+        ("its old place is gone, and its connection is not", closed_address, (0, 0)),
+        ("the old master is a slave now", demoted.address, (0, 0)),
+        ("it was a slave, and was elected", old.address, (1, 0)),
+        ("its epoch is newer", old.address, (0, 1)),
+    ] {
+        let (is_new, response) = register_both(previous_master, new.address, &harness, id_and_state_version).await;
+        assert!(is_new && response.code == 0, "{case}: {:?}", response.remark);
+    }
+}

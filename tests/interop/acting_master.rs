@@ -1,0 +1,139 @@
+//! A slave that acts for its master, one of them from Java: consumers go on, delayed messages come once, and the master that is back
+//! knows of it.
+//!
+//! ```text
+//! broker-a 0  killed or frozen, then started again        broker-b 0   gets what the slave cannot store (enableRemoteEscape)
+//! broker-a 1  acts meanwhile                              Java's NameServer
+//! ```
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::run::ClientProgram;
+use crate::server::{Broker, Implementation, Server, implementation_under_test};
+use crate::toolchain;
+
+/// What the members have in common.
+const COMMON_CONFIG: &str = "totalReplicas=2\ninSyncReplicas=2\nminInSyncReplicas=1\nenableAutoInSyncReplicas=true\n\
+    enableSlaveActingMaster=true\nslaveReadEnable=true\nslaveTimeout=300000\n\
+    brokerHeartbeatInterval=500\nsyncBrokerMemberGroupPeriod=1000\n";
+
+/// Only a closed connection tells in time that this one has gone.
+const MASTER: &str = "brokerRole=SYNC_MASTER\nbrokerNotActiveTimeoutMillis=600000\ncompatibleWithOldNameSrv=false\n";
+/// Only heartbeats keep this one there until it registers again.
+const SLAVE: &str =
+    "brokerRole=SLAVE\nbrokerNotActiveTimeoutMillis=15000\ncompatibleWithOldNameSrv=false\nenableRemoteEscape=true\n";
+
+/// As NameServers before 5.0 know them; only missing heartbeats tell that this one has gone.
+const OLD_MASTER: &str = "brokerRole=SYNC_MASTER\nbrokerNotActiveTimeoutMillis=10000\ncompatibleWithOldNameSrv=true\n";
+const OLD_SLAVE: &str = "brokerRole=SLAVE\nbrokerNotActiveTimeoutMillis=15000\ncompatibleWithOldNameSrv=true\n";
+
+/// How a master goes away.
+enum MasterFailure {
+    Killed,
+    /// It answers nothing, its connections stand.
+    Frozen,
+}
+
+#[test]
+fn a_native_slave_acts_for_a_java_master() {
+    run_acting_master_scenario(
+        [Implementation::Java, implementation_under_test()],
+        [MASTER, SLAVE],
+        Some(Implementation::Java),
+        MasterFailure::Killed,
+    );
+}
+
+#[test]
+fn a_java_slave_acts_for_a_native_master() {
+    run_acting_master_scenario(
+        [implementation_under_test(), Implementation::Java],
+        [MASTER, SLAVE],
+        Some(implementation_under_test()),
+        MasterFailure::Killed,
+    );
+}
+
+/// Nobody else takes what comes due: it waits for its master.
+#[test]
+fn a_java_slave_acts_for_a_hung_native_master() {
+    run_acting_master_scenario(
+        [implementation_under_test(), Implementation::Java],
+        [OLD_MASTER, OLD_SLAVE],
+        None,
+        MasterFailure::Frozen,
+    );
+}
+
+#[test]
+fn pop_continues_on_a_native_slave_and_then_on_the_returning_master() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
+    let [master, slave] = [(0, MASTER), (1, SLAVE)]
+        .map(|(id, role)| Broker::replica("broker-a", id, &[role, COMMON_CONFIG].concat(), directory.path()));
+    let start_broker = |broker, name| {
+        Server::single_broker(java, Implementation::Native, &create_subdir(directory.path(), name), broker, &namesrv)
+    };
+    let (master_server, slave_server) = (start_broker(&master, "master-1"), start_broker(&slave, "slave"));
+    let mut clients = ClientProgram::java(java, &master_server, "PopActing", &[&master.address(), &slave.address()]);
+    clients.await_step("the master is gone", &[&master_server, &slave_server]);
+    drop(master_server);
+    clients.confirm_step();
+    clients.await_step("the master is back", &[&slave_server]);
+    let master_server = start_broker(&master, "master-2");
+    clients.confirm_step();
+    clients.expect_pass(&[&master_server, &slave_server]);
+}
+
+/// Runs the clients of Acting.java while the master goes and comes back.
+fn run_acting_master_scenario(
+    peers: [Implementation; 2],
+    roles: [&str; 2],
+    escape_target: Option<Implementation>,
+    failure: MasterFailure,
+) {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
+    let members = [0, 1]
+        .map(|id| Broker::replica("broker-a", id, &[roles[id as usize], COMMON_CONFIG].concat(), directory.path()));
+    let start_broker = |peer, broker: &Broker, name: &str| {
+        Server::single_broker(java, peer, &create_subdir(directory.path(), name), broker, &namesrv)
+    };
+    let mut master_server = start_broker(peers[0], &members[0], "master-1");
+    let escape_server =
+        escape_target.map(|peer| start_broker(peer, &Broker::new("broker-b", directory.path()), "other"));
+
+    let mut addresses: Vec<String> = members.iter().map(Broker::address).collect();
+    addresses.extend(escape_server.iter().map(|server| server.brokers[0].address()));
+    let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
+    if peers[1] == Implementation::Native && escape_server.is_some() {
+        arguments.push("back");
+    }
+    let mut clients = ClientProgram::java(java, &master_server, "Acting", &arguments);
+    clients.await_step("the slave is there", &[&master_server]);
+    // A Java slave asks its master for the topics after a minute.
+    let [from, to] = [0, 1].map(|id: usize| create_subdir(&members[id].store, "config").join("topics.json"));
+    fs::copy(from, to).unwrap();
+    let slave_server = start_broker(peers[1], &members[1], "slave");
+    clients.confirm_step();
+    clients.await_step("the master is gone", &[&master_server, &slave_server]);
+    match failure {
+        MasterFailure::Killed => master_server.kill(),
+        MasterFailure::Frozen => master_server.freeze(),
+    }
+    clients.confirm_step();
+    clients.await_step("the master is back", &[&master_server, &slave_server]);
+    drop(master_server);
+    let master_server = start_broker(peers[0], &members[0], "master-2");
+    clients.confirm_step();
+    clients.expect_pass(&[&master_server, &slave_server]);
+}
+
+fn create_subdir(directory: &Path, name: &str) -> PathBuf {
+    let path = directory.join(name);
+    fs::create_dir_all(&path).unwrap();
+    path
+}

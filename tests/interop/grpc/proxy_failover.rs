@@ -1,0 +1,91 @@
+//! Clients that are given two Proxies, each behind a port mapping, and lose the one that they use.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Instant;
+
+use tokio::io::{copy_bidirectional, join};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::io::InspectReader;
+
+use super::client::{ClientProcess, LONG_INVISIBLE_SECS};
+use super::deployment::eventually;
+use super::language::Language;
+use super::scenarios::ScenarioContext;
+
+/// Bytes of a body that shows which way it took.
+const LARGE_BODY_BYTES: usize = 200_000;
+
+/// Passes connections on to another port, and breaks them when it is dropped.
+struct PortForwarder {
+    address: SocketAddr,
+    bytes: Arc<AtomicUsize>,
+    _runtime: Runtime,
+}
+
+impl PortForwarder {
+    fn new(target: String) -> PortForwarder {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_io().build().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], crate::server::free_ports(&[0])));
+        let (listener, bytes) = (runtime.block_on(TcpListener::bind(address)).unwrap(), Arc::default());
+        let counted = Arc::clone(&bytes);
+        runtime.spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(forward([client, TcpStream::connect(&target).await.unwrap()], Arc::clone(&counted)));
+            }
+        });
+        PortForwarder { address, bytes, _runtime: runtime }
+    }
+}
+
+async fn forward(sockets: [TcpStream; 2], bytes: Arc<AtomicUsize>) {
+    let count = |read: &[u8]| _ = bytes.fetch_add(read.len(), SeqCst);
+    let [mut client, mut proxy] =
+        sockets.map(TcpStream::into_split).map(|(reader, writer)| join(InspectReader::new(reader, count), writer));
+    let _broken = copy_bidirectional(&mut client, &mut proxy).await;
+}
+
+pub fn fail_over_to_another_proxy(context: &ScenarioContext) {
+    let ScenarioContext { deployment, program, name } = context;
+    // Go's library makes the whole list the server's name in TLS, which rustls refuses.
+    let plaintext = (program.language == Language::Go).then(|| {
+        let mut command = Language::Go.command().unwrap();
+        command.env("rocketmq.client.enableSsl", "false");
+        ClientProcess::start(Language::Go, command, deployment)
+    });
+    let program = plaintext.as_ref().unwrap_or(program);
+    deployment.create_topic(name, "NORMAL", &deployment.brokers[..1]);
+    let mut forwarders = [(); 2].map(|()| Vec::from(deployment.two_endpoints().map(PortForwarder::new)));
+    let endpoint_lists = forwarders.each_ref().map(|pair| match program.language {
+        // Its library takes a list for the name of one host.
+        Language::Node => pair[0].address.to_string(),
+        Language::Rust => format!("{},{}", pair[0].address, pair[1].address),
+        _ => format!("{};{}", pair[0].address, pair[1].address),
+    });
+    let producer = program.client("producer", name, &[("endpoint", &endpoint_lists[0])]);
+    let consumer = program.client("simple", name, &[("endpoint", &endpoint_lists[1]), ("group", name)]);
+    producer.send(&"x".repeat(LARGE_BODY_BYTES), &[]);
+    let held = &consumer.receive(1, LONG_INVISIBLE_SECS)[0];
+    if program.language == Language::Node {
+        assert!(forwarders.iter().all(|both| both[0].bytes.load(SeqCst) > LARGE_BODY_BYTES));
+        // Its library ends the process when a connection breaks right after a client has closed.
+        return std::mem::forget(forwarders);
+    }
+    for pair in &mut forwarders {
+        pair.retain(|forwarder| forwarder.bytes.load(SeqCst) < LARGE_BODY_BYTES);
+        assert_eq!(pair.len(), 1, "the message went through one of the mappings");
+    }
+    let failed_at = Instant::now();
+    eventually("an ack with a receipt from before", || consumer.try_run("ack", &[("id", &held["id"])]).ok());
+    eventually("a send", || producer.try_run("send", &[("body", "moved")]).ok());
+    let receive = || consumer.try_run("receive", &[("invisible", LONG_INVISIBLE_SECS)]).ok()?.messages.try_recv().ok();
+    assert_eq!(&eventually("a message", receive)["body"], "moved");
+    println!("{name} goes on after {:.1?}", failed_at.elapsed());
+    if program.language == Language::Rust {
+        // Its library keeps trying both addresses, also for its goodbye.
+        return std::mem::forget((producer, consumer));
+    }
+    (0..20).for_each(|_| drop(producer.send("none fails", &[])));
+}

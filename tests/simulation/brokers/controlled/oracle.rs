@@ -1,0 +1,269 @@
+//! The load, and what must hold:
+//!
+//! - An epoch has one master, in one life. No two brokers of a group would take a message at the same moment.
+//! - With `allAckInSyncStateSet` every master has each message that was answered SEND_OK, while one replica that acknowledged it has kept it.
+//! - With SYNC_FLUSH too, nothing that a consumer could see is taken back.
+//! - A learner is in no SyncStateSet.
+//! - After healing all are in sync, a message is taken, and logs and queues are equal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::message_id;
+use mqcontainer::protocol::raft::Term;
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::store::{ReadMode, View};
+
+use super::brokers::RunningBroker;
+use super::{ProcessRef, World};
+use crate::brokers::load::TOPIC;
+
+#[derive(Default)]
+pub struct Oracle {
+    masters: BTreeMap<(usize, Term), ProcessRef>,
+    brokers: BTreeMap<(usize, BrokerId), usize>,
+    acknowledged: Vec<AcknowledgedMessage>,
+    /// Groups that have taken a message since the faults ended.
+    recovered: BTreeSet<usize>,
+}
+
+/// What was last seen of a life.
+#[derive(Default)]
+pub struct ObservedState {
+    status: Option<ReplicaStatus>,
+    dispatched: PhysicalOffset,
+}
+
+struct AcknowledgedMessage {
+    epoch: i32,
+    group: usize,
+    physical_offset: PhysicalOffset,
+    queue_offset: QueueOffset,
+    body: Bytes,
+    /// Who has acknowledged it, and not lost it with the power.
+    holders: Vec<usize>,
+}
+
+impl AcknowledgedMessage {
+    fn is_stored_in(&self, view: &View) -> bool {
+        let bytes = view
+            .log_bytes(self.physical_offset, self.body.len() + 400, ReadMode::Blocking)
+            .unwrap()
+            .unwrap_or_default();
+        RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.body == self.body)
+    }
+}
+
+impl World {
+    fn running_brokers(&self, group: usize) -> impl Iterator<Item = (usize, &RunningBroker)> {
+        let of_group = self.brokers.iter().enumerate().filter(move |(_, broker)| broker.group == group);
+        of_group.filter_map(|(number, broker)| Some((number, broker.running.as_ref()?)))
+    }
+
+    /// Those that take themselves for it.
+    pub fn masters(&self, group: usize) -> Vec<usize> {
+        self.running_brokers(group)
+            .filter(|(_, running)| running.replica().is_leading())
+            .map(|(broker, _)| broker)
+            .collect()
+    }
+
+    /// Producers reach every master, also one that is cut off.
+    pub fn produce(&mut self) {
+        let groups = (0..self.scenario.groups.len()).filter(|group| !self.oracle.recovered.contains(group));
+        for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
+            let max_length = if self.rng.percent(10) { 2_000 } else { 100 };
+            let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.random_index(max_length))));
+            let mut command =
+                Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
+            let (producer_group, default_topic) = ("p", "TBW102");
+            SendRequest {
+                producer_group,
+                topic: TOPIC,
+                default_topic,
+                default_topic_queue_nums: 1,
+                ..SendRequest::default()
+            }
+            .encode_v2(&mut command.ext);
+            self.request_broker(
+                master,
+                command,
+                Box::new(move |world, response| world.on_send_response(master, body, &response)),
+            );
+        }
+        let pause = self.random_below(if self.is_fault_phase() { self.scenario.send_pause } else { 300 });
+        self.schedule(pause, World::produce);
+    }
+
+    fn on_send_response(&mut self, master: usize, body: Bytes, response: &Command) {
+        if response.code != 0 {
+            return self.record_coverage("messages refused or late");
+        }
+        self.record_coverage("messages acknowledged");
+        let (group, status) = (self.brokers[master].group, self.running_broker(master).replica().status());
+        if status.controller.is_none() {
+            self.record_coverage("messages acknowledged without a Controller");
+        }
+        if !self.is_fault_phase() {
+            self.oracle.recovered.insert(group);
+        }
+        if self.scenario.all_ack {
+            let header = SendResponse::decode(&response.ext).unwrap();
+            let at = message_id::decode(header.msg_id).unwrap().1;
+            let mut message = AcknowledgedMessage {
+                epoch: status.epoch.0,
+                group,
+                physical_offset: at,
+                queue_offset: header.queue_offset,
+                body,
+                holders: Vec::new(),
+            };
+            // A master that has resigned in the same turn shows the set that it was told last, not the one that it waited for.
+            let knows_set = self.running_broker(master).replica().is_leading();
+            let may_have = |broker: &usize| {
+                self.brokers[*broker]
+                    .running
+                    .as_ref()
+                    .map_or(knows_set, |running| message.is_stored_in(&running.machine.store.view()))
+            };
+            message.holders =
+                status.sync_state_set.iter().map(|id| self.oracle.brokers[&(group, *id)]).filter(may_have).collect();
+            self.trace(|| format!("broker {master} acknowledges {at} with {:?}", message.holders));
+            self.oracle.acknowledged.push(message);
+        }
+    }
+
+    /// A broker has started.
+    pub fn check_losses_after_restart(&mut self, broker: usize) {
+        let (view, may_have_lost) = (
+            self.running_broker(broker).machine.store.view(),
+            std::mem::take(&mut self.brokers[broker].may_have_lost_data),
+        );
+        let mut has_lost = false;
+        for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
+            if !message.is_stored_in(&view) {
+                assert!(
+                    may_have_lost,
+                    "broker {broker} has lost the message at {}, which it has acknowledged",
+                    message.physical_offset
+                );
+                message.holders.retain(|holder| *holder != broker);
+                has_lost = true;
+            }
+        }
+        if has_lost {
+            self.record_coverage("starts without acknowledged bytes");
+        }
+    }
+
+    /// After each turn.
+    pub fn check_invariants(&mut self, broker: usize) {
+        let (group, process_ref, is_durable) = (
+            self.brokers[broker].group,
+            self.process_ref(broker),
+            self.scenario.is_sync_flush && self.scenario.all_ack,
+        );
+        let writers = self
+            .running_brokers(group)
+            .filter(|(other, running)| running.replica().may_write(self.clock(*other).steady));
+        assert!(writers.count() <= 1, "two masters take messages at {}: {:?}", self.now, self.masters(group));
+
+        let running = self.running_broker(broker);
+        let (status, view, leads) =
+            (running.replica().status(), running.machine.store.view(), running.replica().is_leading());
+        assert!(
+            !is_durable || view.dispatched() >= running.observed.dispatched,
+            "broker {broker} takes back what it has shown"
+        );
+        running.observed.dispatched = view.dispatched();
+        let before = running.observed.status.replace(status.clone());
+        if before.as_ref() == Some(&status) {
+            return;
+        }
+        self.trace(|| format!("broker {broker} at {} (synced {}): {status}", view.log_range().1, view.flushed()));
+        assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the set");
+        if let Some(id) = status.id {
+            assert_eq!(
+                *self.oracle.brokers.entry((group, id)).or_insert(broker),
+                broker,
+                "two replicas have the id {id}"
+            );
+        }
+        if status.role == ReplicaRole::Fenced {
+            self.record_coverage("masters fenced");
+        }
+        match leads.then(|| self.oracle.masters.insert((group, status.epoch), process_ref)) {
+            Some(Some(known)) => assert_eq!(known, process_ref, "two masters of epoch {}", status.epoch),
+            Some(None) => {
+                self.record_coverage(if before.is_some_and(|before| before.in_doubt) {
+                    "masters elected in doubt"
+                } else {
+                    "masters"
+                });
+                // One that was suspended may open its epoch when a later one has begun; it is fenced then.
+                for message in self.surviving_messages(group).filter(|message| message.epoch <= status.epoch.0) {
+                    assert!(
+                        message.is_stored_in(&view),
+                        "master {broker} lacks the message at {}, kept by {:?}",
+                        message.physical_offset,
+                        message.holders
+                    );
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn surviving_messages(&self, group: usize) -> impl Iterator<Item = &AcknowledgedMessage> {
+        self.oracle.acknowledged.iter().filter(move |message| message.group == group && !message.holders.is_empty())
+    }
+
+    /// What is not whole yet.
+    pub fn recovery_problem(&self) -> Option<String> {
+        self.brokers.iter().enumerate().find_map(|(number, broker)| {
+            let Some(running) = &broker.running else { return Some(format!("broker {number} is down")) };
+            let (status, dispatched) = (running.replica().status(), running.machine.store.view().dispatched());
+            let is_caught_up = |(_, other): (usize, &RunningBroker)| {
+                (other.machine.store.written(), other.replica().term()) == (dispatched, status.epoch)
+            };
+            let is_recovered = status.is_ready()
+                && self.running_brokers(broker.group).all(is_caught_up)
+                && self.oracle.recovered.contains(&broker.group);
+            (!is_recovered).then(|| format!("broker {number} shows {dispatched}: {status}"))
+        })
+    }
+
+    pub fn compare_logs(&self) {
+        for group in 0..self.scenario.groups.len() {
+            let views: Vec<View> =
+                self.running_brokers(group).map(|(_, running)| running.machine.store.view()).collect();
+            for view in &views {
+                assert!(whole_log(view) == whole_log(&views[0]), "the logs of group {group} differ");
+                assert_eq!(view.queue_ends().ends, views[0].queue_ends().ends);
+                for message in self.surviving_messages(group) {
+                    let unit = view.queue_unit(TOPIC, QueueId(0), message.queue_offset, ReadMode::Blocking).unwrap();
+                    assert!(
+                        message.is_stored_in(view) && unit.is_some_and(|unit| unit.physical == message.physical_offset),
+                        "the message at {} is lost",
+                        message.physical_offset
+                    );
+                }
+            }
+        }
+    }
+}
+
+fn whole_log(view: &View) -> Vec<u8> {
+    let (mut log, (mut at, end)) = (Vec::new(), view.log_range());
+    while at < end {
+        let bytes = view.log_bytes(at, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
+        at = at + i64::try_from(bytes.len()).unwrap();
+        log.extend_from_slice(&bytes);
+    }
+    log
+}

@@ -1,0 +1,156 @@
+//! Planted mistakes that a member makes by itself, with what it hears before its machine does, and with what a turn leaves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mqcontainer::broker::engine::action::{Action, AfterCall, RequestId};
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Host as _, Input, LogWrite};
+use mqcontainer::protocol::body::queue_ends::QueueEnds;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::Now;
+use mqcontainer::protocol::json;
+use mqcontainer::raft;
+use mqcontainer::replication::LinkEvent;
+use mqcontainer::store;
+
+use super::bugs::Bug;
+use super::member::RunningBroker;
+use super::turn::TurnEffects;
+
+/// What mistakes keep from turn to turn.
+#[derive(Default)]
+pub struct InjectionState {
+    /// Changes of topics and groups that nobody has answered.
+    changes: BTreeSet<RequestId>,
+    /// Those that were answered too early.
+    responded_early: BTreeSet<RequestId>,
+    /// What follows from messages that were decided on before their turn.
+    early_actions: Vec<Action>,
+}
+
+/// The leader's log, and where none of its queues ends.
+fn without_queue_ends(response: &Command) -> Command {
+    let queue_ends: QueueEnds = json::from_java(&response.body.to_bytes()).unwrap();
+    let queue_ends = QueueEnds { position: queue_ends.position, ..QueueEnds::default() };
+    Command { body: json::to_java(&queue_ends).into(), ..response.clone() }
+}
+
+impl RunningBroker {
+    /// What is left for its machine to hear.
+    pub(super) fn inject_into_input(&mut self, bug: Bug, now: Now, input: Input) -> Option<Input> {
+        let (core, store) = (&mut self.machine.core, &mut self.machine.store);
+        match (bug, input) {
+            (Bug::SkipQueueEndsQuery, Input::Replication(incoming)) => {
+                if let LinkEvent::Received { at, bytes, term, .. } = &incoming
+                    && core.ha.is_following_in(*term)
+                    && at.0 > 0
+                    && store.written().0 == 0
+                {
+                    let _result = store.append_raw(*at, bytes.clone(), now.wall);
+                    return Some(Input::Event(Event::Replication(incoming)));
+                }
+                Some(Input::Replication(incoming))
+            }
+            (Bug::CountFromZero, Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response })) => {
+                let response =
+                    response.map(|response| if response.code == 0 { without_queue_ends(&response) } else { response });
+                Some(Input::Event(Event::CallCompleted { then: AfterCall::QueueEnds, response }))
+            }
+            (Bug::IgnoreUndispatchedChanges, Input::Job(done)) if core.ha.waits_to_lead() => {
+                let events = store.complete(done, now.wall);
+                drop(store.take_undispatched_metadata_changes());
+                events.into_iter().find_map(|event| match event {
+                    store::Event::Flushed(flushed) => Some(Input::Event(Event::Flushed(flushed))),
+                    _ => None,
+                })
+            }
+            (Bug::AcceptSendBeforeTurn, Input::Event(event @ Event::Request { .. }))
+                if has_request_code(&event, &SEND_CODES) =>
+            {
+                core.handle(now, event, &mut self.injection.early_actions);
+                None
+            }
+            (Bug::RespondBeforeCommit, Input::Event(event)) => {
+                if let Event::Request { id, .. } = &event
+                    && has_request_code(&event, &METADATA_CHANGE_CODES)
+                {
+                    self.injection.changes.insert(*id);
+                }
+                Some(Input::Event(event))
+            }
+            (_, input) => Some(input),
+        }
+    }
+
+    /// What becomes of a turn.
+    pub(super) fn inject_after_turn(&mut self, bug: Bug, now: Now, effects: &mut TurnEffects) {
+        match bug {
+            Bug::CommitAll => self.machine.store.commit(self.machine.store.written()),
+            Bug::ReportBeforeFlush => self.log.durable = self.log.end,
+            Bug::IgnoreDiskFailure => {
+                effects.failed = effects.failed.take().filter(|failure| failure.lost_committed_data)
+            }
+            Bug::VoteBeforeSave => self.report_saved_early(now, effects),
+            Bug::RespondBeforeCommit => self.respond_early(effects),
+            Bug::AcceptSendBeforeTurn => self.append_early_messages(now, effects),
+            _ => {}
+        }
+    }
+
+    fn report_saved_early(&mut self, now: Now, effects: &mut TurnEffects) {
+        for write in &mut effects.files {
+            let Some(hard_state) = write.hard_state.clone() else { continue };
+            self.push_input(now, Input::Event(Event::Raft(raft::Event::Saved { hard_state })));
+            write.then = Box::new(|_| Event::Raft(raft::Event::SaveFailed { reason: String::new() }));
+        }
+    }
+
+    fn respond_early(&mut self, effects: &mut TurnEffects) {
+        let InjectionState { changes, responded_early: responded, .. } = &mut self.injection;
+        effects.replies.retain(|(id, _)| !responded.remove(id));
+        changes.retain(|id| !effects.replies.iter().any(|(responded, _)| responded == id));
+        if effects.changed_metadata {
+            let success = Command { code: response::SUCCESS, ..Command::default() };
+            effects.replies.extend(changes.iter().map(|id| (*id, success.clone())));
+            responded.append(changes);
+        }
+    }
+
+    /// Whatever the envelopes of this turn have said.
+    fn append_early_messages(&mut self, now: Now, effects: &mut TurnEffects) {
+        let (core, store) = (&mut self.machine.core, &mut self.machine.store);
+        let (mut batch, mut continuations, mut follow_ups) = (Vec::new(), Vec::new(), Vec::new());
+        for action in self.injection.early_actions.drain(..) {
+            match action {
+                Action::Append { messages, then } => {
+                    batch.push(messages);
+                    continuations.push(then);
+                }
+                action => effects.execute(core, action),
+            }
+        }
+        if batch.is_empty() {
+            return;
+        }
+        let writing = LogWrite::Messages { appends: batch.len(), busy_after: Duration::MAX, send_wait: Duration::MAX };
+        let (results, _) = effects.write(writing, || store.append(&batch, now.wall));
+        for (then, result) in continuations.into_iter().zip(results) {
+            core.on_appended(now, Duration::ZERO, then, result, &mut follow_ups);
+        }
+        follow_ups.into_iter().for_each(|action| effects.execute(core, action));
+    }
+}
+
+const SEND_CODES: [i32; 1] = [request::SEND_MESSAGE_V2];
+const METADATA_CHANGE_CODES: [i32; 4] = [
+    request::UPDATE_AND_CREATE_TOPIC,
+    request::DELETE_TOPIC_IN_BROKER,
+    request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+    request::DELETE_SUBSCRIPTIONGROUP,
+];
+
+fn has_request_code(event: &Event, codes: &[i32]) -> bool {
+    matches!(event, Event::Request { command, .. } if codes.contains(&command.code))
+}

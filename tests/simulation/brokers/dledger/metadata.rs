@@ -1,0 +1,332 @@
+//! Topics and groups: some who create, change and delete them, some who send to topics that are not there, some who look. And members that
+//! copy whole tables of whoever leads, or did a moment ago.
+
+use std::collections::BTreeMap;
+
+use mqcontainer::broker::Fetched;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigTable};
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::group_admin::{DeleteGroupRequest, GroupRequest};
+use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
+use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::json;
+
+use super::bugs::Bug;
+use super::clients::RequestKind;
+use super::member::RunningBroker;
+use super::{SimEvent, World};
+use crate::brokers::invariants::durable_metadata::{ChangeHistory, MetadataChange};
+
+/// Few, so that each of them comes and goes.
+const TOPICS: u64 = 4;
+const GROUPS: u64 = 2;
+/// What an operator asks for has more queues than any topic that a message has made.
+const QUEUES_MIN: i64 = 10;
+
+#[derive(Default)]
+pub struct MetadataState {
+    changes_requested: u64,
+    histories: BTreeMap<String, ChangeHistory>,
+    /// Whoever led when somebody looked last: member, life, term.
+    last_leadership: Option<(usize, u64, i32)>,
+    /// What members answered at the end.
+    observed: BTreeMap<(String, usize), Option<i64>>,
+}
+
+fn is_topic(name: &str) -> bool {
+    name.starts_with("topic")
+}
+
+fn names() -> Vec<String> {
+    let topics = (0..TOPICS).map(|number| format!("topic-{number}"));
+    topics.chain((0..GROUPS).map(|number| format!("group-{number}"))).collect()
+}
+
+/// Makes a table of an answer.
+type ParseTable = fn(&[u8]) -> Result<Fetched, String>;
+
+impl World {
+    pub(super) fn start_metadata_load(&mut self) {
+        self.schedule(600, SimEvent::ChangeMetadata);
+        self.schedule(650, SimEvent::QueryMetadata);
+        self.schedule(700, SimEvent::SyncMetadata);
+    }
+
+    pub(super) fn change_random_metadata(&mut self) {
+        if self.is_load_finished() {
+            return;
+        }
+        let pause = 10 + self.random_below(150);
+        self.schedule(pause, SimEvent::ChangeMetadata);
+        let member = match self.leader() {
+            Some(leader) if !self.rng.percent(10) => leader,
+            _ => self.random_member(),
+        };
+        if self.nodes[member].running.is_none() || self.nodes[member].suspended_until > self.now {
+            return;
+        }
+        let names = names();
+        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        self.metadata.changes_requested += 1;
+        let number = self.metadata.changes_requested;
+        let (change, command) = self.random_change(&name, i64::try_from(number).unwrap());
+        self.trace(|| format!("{name} {number}: {change:?} of n{member}"));
+        self.metadata.histories.entry(name.clone()).or_default().request(number, change);
+        self.send_request(member, command, RequestKind::ChangeMetadata { name, number });
+    }
+
+    fn random_change(&mut self, name: &str, number: i64) -> (MetadataChange, Command) {
+        let roll = self.rng.below(100);
+        let queues = QUEUES_MIN + number;
+        match (is_topic(name), roll) {
+            (true, 0..45) => (MetadataChange::Set(queues), create_topic(name, queues)),
+            (true, 45..75) => {
+                let queues = 1 + self.rng.below(8);
+                let command = self.send_command((name, QueueId(0), queues), b"hello".to_vec(), None);
+                (MetadataChange::CreateIfAbsent(queues.cast_signed()), command)
+            }
+            (true, _) => {
+                let mut command = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
+                TopicRequest { topic: name }.encode(&mut command.ext);
+                (MetadataChange::Delete, command)
+            }
+            (false, 0..65) => {
+                let retry_queue_nums = i32::try_from(queues).unwrap();
+                let group_name = name.to_owned();
+                let group =
+                    SubscriptionGroupConfig { group_name, retry_queue_nums, ..SubscriptionGroupConfig::default() };
+                let code = request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+                (
+                    MetadataChange::Set(queues),
+                    Command { code, body: json::to_java(&group).into(), ..Command::default() },
+                )
+            }
+            (false, _) => {
+                let mut command = Command { code: request::DELETE_SUBSCRIPTIONGROUP, ..Command::default() };
+                DeleteGroupRequest { group_name: name, clean_offset: true }.encode(&mut command.ext);
+                (MetadataChange::Delete, command)
+            }
+        }
+    }
+
+    pub(super) fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
+        if response.code != response::SUCCESS {
+            return self.coverage.record("settings not acknowledged");
+        }
+        self.trace(|| format!("{name} {number} is acknowledged"));
+        let history = self.metadata.histories.entry(name.to_owned()).or_default();
+        history.acknowledge(number);
+        let is_deleted = history.is_deleted();
+        self.coverage.record(if is_deleted { "deletions acknowledged" } else { "settings acknowledged" });
+    }
+
+    /// Somebody looks at a leader that is sure to be one; at a new one for everything.
+    pub(super) fn query_leader_metadata(&mut self) {
+        if self.is_load_finished() {
+            return;
+        }
+        self.schedule(25, SimEvent::QueryMetadata);
+        let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return };
+        let names = names();
+        let is_new = self.metadata.last_leadership != self.leadership_id(leader);
+        self.metadata.last_leadership = self.leadership_id(leader);
+        if is_new {
+            self.coverage.record("new leaders looked at");
+            return names.into_iter().for_each(|name| self.query_metadata(leader, name, true));
+        }
+        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        self.query_metadata(leader, name, true);
+    }
+
+    fn leadership_id(&self, member: usize) -> Option<(usize, u64, i32)> {
+        let running = self.nodes[member].running.as_ref()?;
+        Some((member, running.incarnation, running.machine.core.ha.dledger_member()?.term().0))
+    }
+
+    fn query_metadata(&mut self, member: usize, name: String, is_leader: bool) {
+        let mut command = Command::default();
+        match is_topic(&name) {
+            true => {
+                command.code = request::GET_TOPIC_CONFIG;
+                TopicConfigRequest { topic: &name, logical: None }.encode(&mut command.ext);
+            }
+            false => {
+                command.code = request::GET_SUBSCRIPTIONGROUP_CONFIG;
+                GroupRequest { group: &name }.encode(&mut command.ext);
+            }
+        }
+        self.send_request(member, command, RequestKind::QueryMetadata { name, is_leader });
+    }
+
+    pub(super) fn on_metadata_response(
+        &mut self,
+        member: usize,
+        name: &str,
+        is_leader: bool,
+        response: &Command,
+    ) -> Result<(), String> {
+        let body = response.body.to_bytes();
+        let observed = match (response.code, is_topic(name)) {
+            (response::TOPIC_NOT_EXIST | response::SUBSCRIPTION_GROUP_NOT_EXIST, _) => None,
+            (response::SUCCESS, true) => {
+                let topic: TopicConfig = json::from_java(&body).map_err(|error| error.to_string())?;
+                Some(i64::from(topic.write_queue_nums))
+            }
+            (response::SUCCESS, false) => {
+                let group: SubscriptionGroupConfig = json::from_java(&body).map_err(|error| error.to_string())?;
+                Some(i64::from(group.retry_queue_nums))
+            }
+            (code, _) => return Err(format!("n{member} answers {code} {:?} about {name}", response.remark)),
+        };
+        if !is_leader {
+            self.metadata.observed.insert((name.to_owned(), member), observed);
+            return Ok(());
+        }
+        if !self.may_write(member) {
+            // It was when it was asked.
+            return Ok(());
+        }
+        self.coverage.record("settings looked at");
+        self.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
+    }
+
+    /// A member copies the tables of whom it follows, or of somebody else who says that it leads; the copy may be old when it is there.
+    pub(super) fn sync_random_metadata(&mut self) {
+        let pause = 20 + self.random_below(400);
+        self.schedule(pause, SimEvent::SyncMetadata);
+        let (other, member) = (self.random_member(), self.random_member());
+        let known = self.nodes[member].running.as_ref().and_then(|running| running.source);
+        let source = known.filter(|_| self.rng.percent(60)).unwrap_or(other);
+        self.sync_metadata_from(source, member);
+    }
+
+    /// As soon as a member knows whom it follows, too.
+    pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
+        let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return };
+        let leads = self.nodes[source].running.as_ref().is_some_and(RunningBroker::is_leader);
+        if !leads || source == member {
+            return;
+        }
+        self.coverage.record("tables copied");
+        let tables: [(i32, ParseTable); 3] = [
+            (
+                request::GET_ALL_TOPIC_CONFIG,
+                if self.bug == Some(Bug::AdoptStaleMetadata) { parse_topics_as_newest } else { parse_topics },
+            ),
+            (request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, parse_groups),
+            (request::GET_ALL_DELAY_OFFSET, parse_delay_offsets),
+        ];
+        for (code, read) in tables {
+            self.send_request(
+                source,
+                Command { code, ..Command::default() },
+                RequestKind::SyncTable { member, incarnation, read },
+            );
+        }
+    }
+
+    pub(super) fn on_table_response(
+        &mut self,
+        (member, incarnation): (usize, u64),
+        read: fn(&[u8]) -> Result<Fetched, String>,
+        response: &Command,
+    ) -> Result<(), String> {
+        if response.code != response::SUCCESS {
+            return Ok(());
+        }
+        let input = Input::Event(Event::MetadataFetched(read(&response.body.to_bytes())?));
+        let latency = if self.rng.percent(70) { self.random_below(20) } else { self.random_below(1_500) };
+        self.schedule(latency, SimEvent::Input { member, incarnation, input });
+        Ok(())
+    }
+
+    /// The leader's members.
+    fn current_members(&self) -> Vec<usize> {
+        let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
+        let running = leader.and_then(|leader| self.nodes[leader].running.as_ref());
+        let group = running.and_then(|running| running.machine.core.ha.dledger_member());
+        group.map(|group| group.raft().membership().members().map(|id| id.0 as usize).collect()).unwrap_or_default()
+    }
+
+    /// Whether all members of the group have dispatched what they have.
+    pub(super) fn is_dispatched(&self) -> bool {
+        let is_dispatched =
+            |running: &RunningBroker| running.machine.store.view().dispatched() == running.machine.store.written();
+        self.current_members().into_iter().all(|member| self.nodes[member].running.as_ref().is_some_and(is_dispatched))
+    }
+
+    /// At the end: the leader has what was acknowledged, and all its members have what it has, the queues of their topics too.
+    pub(super) fn check_metadata(&mut self) -> Result<(), String> {
+        let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return Ok(()) };
+        let members = self.current_members();
+        for name in names() {
+            self.query_metadata(leader, name.clone(), true);
+            members.iter().for_each(|member| self.query_metadata(*member, name.clone(), false));
+        }
+        members.iter().try_for_each(|member| self.turn(*member))?;
+        for name in names() {
+            for member in &members {
+                let state_at = |member: usize| {
+                    (&self.metadata.observed[&(name.clone(), member)], self.first_queue_max_offset(member, &name))
+                };
+                if state_at(*member) != state_at(leader) {
+                    return Err(format!(
+                        "{name} is {:?} at the leader n{leader}, {:?} at n{member}",
+                        state_at(leader),
+                        state_at(*member)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Where queue 0 of a topic ends, as far as a member knows.
+    fn first_queue_max_offset(&self, member: usize, topic: &str) -> Option<i64> {
+        let ends = self.nodes[member].running.as_ref()?.machine.store.view().queue_ends().ends;
+        // A damaged message may have been its newest.
+        ends.get(topic)?.get(&0).copied().filter(|_| !self.corruption.has_occurred())
+    }
+}
+
+pub(super) fn create_topic(topic: &str, queues: i64) -> Command {
+    let queues = i32::try_from(queues).unwrap();
+    let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+    CreateTopicRequest {
+        topic,
+        default_topic: Some("TBW102"),
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG",
+        topic_sys_flag: None,
+        order: false,
+        attributes: None,
+        force: false,
+    }
+    .encode(&mut command.ext);
+    command
+}
+
+fn parse_topics(body: &[u8]) -> Result<Fetched, String> {
+    json::from_java(body).map(Fetched::Topics).map_err(|error| error.to_string())
+}
+
+/// They count as newer than whatever is known.
+fn parse_topics_as_newest(body: &[u8]) -> Result<Fetched, String> {
+    let mut table: TopicConfigTable = json::from_java(body).map_err(|error| error.to_string())?;
+    table.data_version.state_version = i64::MAX;
+    Ok(Fetched::Topics(table))
+}
+
+fn parse_groups(body: &[u8]) -> Result<Fetched, String> {
+    json::from_java(body).map(Fetched::Groups).map_err(|error| error.to_string())
+}
+
+fn parse_delay_offsets(body: &[u8]) -> Result<Fetched, String> {
+    Ok(Fetched::DelayOffsets(body.to_vec()))
+}

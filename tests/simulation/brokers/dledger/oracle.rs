@@ -1,0 +1,183 @@
+//! What is looked at after every step, and at the end.
+
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::raft;
+use mqcontainer::store::ReadMode;
+
+use super::World;
+use super::clients::TOPIC;
+use super::member::RunningBroker;
+use crate::brokers::invariants::quorum;
+
+impl World {
+    /// The invariants, as far as this member can break them.
+    pub(super) fn check_invariants(&mut self, member: usize) -> Result<(), String> {
+        self.check_role(member)?;
+        self.check_commits(member)?;
+        self.check_queues(member)?;
+        if let Some(running) = &mut self.nodes[member].running {
+            running.voters = voters_of(running);
+        }
+        self.schedule_next_deadline(member);
+        Ok(())
+    }
+
+    fn check_role(&mut self, member: usize) -> Result<(), String> {
+        let Some(running) = &self.nodes[member].running else { return Ok(()) };
+        let Some(group) = running.machine.core.ha.dledger_member() else { return Err("no member".to_owned()) };
+        if group.raft().role() != raft::Role::Leader {
+            return Ok(());
+        }
+        let (term, incarnation) = (group.raft().term().0, running.incarnation);
+        if self.leaders.record_leader(term, member, incarnation)? {
+            self.coverage.record("leaders");
+            let leads = |other: &usize| self.nodes[*other].running.as_ref().is_some_and(RunningBroker::is_leader);
+            if (0..self.nodes.len()).any(|other| other != member && leads(&other)) {
+                self.coverage.record("two leaders at one time");
+            }
+            self.trace(|| format!("n{member} leads term {term}"));
+        }
+        let Some(running) = &mut self.nodes[member].running else { return Ok(()) };
+        let Some(group) = running.machine.core.ha.dledger_member() else { return Ok(()) };
+        if group.raft().membership().id != running.membership_id {
+            running.membership_id = group.raft().membership().id;
+            self.coverage.record("memberships");
+        }
+        if group.raft().successor().is_some() && !std::mem::replace(&mut running.is_transferring_leadership, true) {
+            self.coverage.record("leaders handed over");
+        }
+        Ok(())
+    }
+
+    /// What a member has committed is what everybody has, and when it leads a majority holds it.
+    fn check_commits(&mut self, member: usize) -> Result<(), String> {
+        let is_sync_flush = self.scenario.is_sync_flush;
+        let node = &mut self.nodes[member];
+        let Some(running) = &node.running else { return Ok(()) };
+        node.durable_end =
+            if is_sync_flush { running.machine.store.flushed() } else { running.machine.store.written() };
+        let (committed, confirmed) = (running.machine.store.committed(), running.machine.store.confirmed());
+        if committed < node.committed {
+            return Err(format!("n{member} had committed {} and has {committed} now", node.committed));
+        }
+        // What has expired was committed.
+        if confirmed > committed.max(running.machine.store.view().log_range().0) {
+            return Err(format!("n{member} shows {confirmed}, but only {committed} is committed"));
+        }
+        let view = running.machine.store.view();
+        // Retention takes the beginning, and a log may begin late.
+        let mut at = node.committed.max(view.log_range().0);
+        let has_grown = at < committed;
+        while at < committed {
+            let length = usize::try_from(committed - at).unwrap();
+            let bytes = view.log_bytes(at, length, ReadMode::Blocking).map_err(|error| format!("{error:?}"))?;
+            let bytes = bytes.ok_or(format!("n{member} cannot read {at} below {committed}"))?;
+            let from = usize::try_from(at.0).unwrap();
+            let bytes = self.corruption.mask_corruption(&mut self.committed_log, from, bytes);
+            self.committed_log.commit(member, from, &bytes)?;
+            at = at + i64::try_from(bytes.len()).unwrap();
+        }
+        self.delayed_messages.scan_committed(&self.committed_log.bytes);
+        self.timers.scan_committed(&self.committed_log.bytes)?;
+        self.transactions.scan_committed(&self.committed_log.bytes)?;
+        node.committed = committed;
+        let leads = running.is_leader();
+        if has_grown && leads { self.check_quorum(member, committed) } else { Ok(()) }
+    }
+
+    /// A majority of the voters has what is committed; of those of before the turn, if it has changed them.
+    fn check_quorum(&mut self, leader: usize, committed: PhysicalOffset) -> Result<(), String> {
+        let Some(running) = &self.nodes[leader].running else { return Ok(()) };
+        let check = |voters: &[usize]| {
+            let log_ends: Vec<i64> = voters.iter().map(|voter| self.matching_log_end(*voter, committed)).collect();
+            quorum::check(committed.0, &log_ends)
+        };
+        check(&voters_of(running))
+            .or_else(|error| if running.voters.is_empty() { Err(error) } else { check(&running.voters) })
+    }
+
+    /// How far a member holds its log, if what it has below `end` is what was agreed on there; else nothing.
+    fn matching_log_end(&self, member: usize, end: PhysicalOffset) -> i64 {
+        let node = &self.nodes[member];
+        let Some(running) = &node.running else { return node.durable_end.0.max(node.acknowledged_before_loss.0) };
+        if node.saved_state.suspected_log_loss.is_some() && node.acknowledged_before_loss >= end {
+            return node.acknowledged_before_loss.0;
+        }
+        if node.durable_end < end {
+            return node.durable_end.0;
+        }
+        let length = end.0.min(64);
+        let from = PhysicalOffset(end.0 - length);
+        let at = usize::try_from(from.0).unwrap();
+        let length = usize::try_from(length).unwrap();
+        let bytes =
+            running.machine.store.view().log_bytes(from, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
+        if self.corruption.overlaps(&(at..at + length)) {
+            return node.durable_end.0;
+        }
+        let committed_bytes = &self.committed_log.bytes[at..];
+        if committed_bytes[..bytes.len().min(committed_bytes.len())] == bytes[..] { node.durable_end.0 } else { 0 }
+    }
+
+    fn check_queues(&mut self, member: usize) -> Result<(), String> {
+        let node = &mut self.nodes[member];
+        let Some(running) = &node.running else { return Ok(()) };
+        let view = running.machine.store.view();
+        for (queue, known) in (0..).zip(&mut node.ranges) {
+            let range = view.queue_range(TOPIC, QueueId(queue));
+            // A copy that began late shows what it was told of a queue only while it leads.
+            if range.max.0 == 0 || std::mem::replace(known, range) == range {
+                continue;
+            }
+            let last = view.queue_unit(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
+            let last = last.map_err(|error| format!("{error:?}"))?;
+            if last.is_none() && range.min < range.max && !self.corruption.has_occurred() {
+                return Err(format!("n{member} has no unit before {} of queue {queue}", range.max));
+            }
+            // What has expired was committed.
+            let last = last.map_or(0, |unit| unit.physical.0);
+            node.visible_ends
+                .observe(queue, range.max.0, last, node.committed.0.max(1))
+                .map_err(|error| format!("n{member}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// One leads, all its members have its log, its members and its commit offset, and nobody waits.
+    pub(super) fn is_converged(&self) -> bool {
+        let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return false };
+        let state = |member: usize| {
+            let running = self.nodes[member].running.as_ref()?;
+            let membership = running.machine.core.ha.dledger_member()?.raft().membership().clone();
+            Some((running.machine.store.written(), running.machine.store.committed(), membership))
+        };
+        let Some(leader_state) = state(leader) else { return false };
+        leader_state.0 == leader_state.1
+            && self.clients.waiting.is_empty()
+            && leader_state.2.members().all(|member| state(member.0 as usize).as_ref() == Some(&leader_state))
+    }
+
+    /// For people.
+    pub(super) fn describe_members(&self) -> String {
+        let end = |(member, node): (usize, &super::Node)| {
+            let Some(running) = &node.running else { return format!("n{member} is dead") };
+            let group = running
+                .machine
+                .core
+                .ha
+                .dledger_member()
+                .map(|group| (group.raft_status(), group.raft().membership().clone()));
+            let (written, committed) = (running.machine.store.written(), running.machine.store.committed());
+            format!("n{member} written {written} committed {committed} {group:?}")
+        };
+        let describe_members: Vec<String> = self.nodes.iter().enumerate().map(end).collect();
+        format!("{}; {} wait", describe_members.join("; "), self.clients.waiting.len())
+    }
+}
+
+fn voters_of(running: &RunningBroker) -> Vec<usize> {
+    let group = running.machine.core.ha.dledger_member();
+    group
+        .map(|group| group.raft().membership().voters.iter().map(|voter| voter.0 as usize).collect())
+        .unwrap_or_default()
+}

@@ -1,0 +1,52 @@
+//! Envelopes of members: what they say is on their disk; then they are lost, doubled or late.
+
+use mqcontainer::protocol::raft::{MemberId, Message};
+
+use super::{SimEvent, World};
+use crate::brokers::invariants::durable_hard_state;
+
+impl World {
+    pub(super) fn send_raft_message(&mut self, from: usize, to: usize, message: Message) -> Result<(), String> {
+        let id = |member: usize| MemberId(u32::try_from(member).unwrap());
+        durable_hard_state::check(id(from), id(to), &message, &self.nodes[from].saved_state)?;
+        let vote = match &message {
+            Message::Vote { term, .. } => Some((term.0, from)),
+            Message::VoteAnswer { term, granted: true } => Some((term.0, to)),
+            _ => None,
+        };
+        if let Some((term, candidate)) = vote {
+            let is_new = self.votes.record(from, term, candidate)?;
+            self.coverage.record(if is_new { "votes given" } else { "votes repeated" });
+            if is_new && candidate != from && self.is_fault_phase && self.rng.percent(self.scenario.voter_kill_percent)
+            {
+                // What it has promised must bind its next life.
+                let latency = self.random_below(20);
+                self.coverage.record("voters killed after a vote");
+                self.schedule(latency, SimEvent::Kill { member: from });
+            }
+        }
+        if to >= self.nodes.len() || self.partitioned.contains(&(from, to)) || self.raft_blocked.contains(&(from, to)) {
+            self.coverage.record("envelopes lost");
+            return Ok(());
+        }
+        let copies = match self.is_fault_phase {
+            true if self.rng.percent(self.scenario.lost_percent) => 0,
+            true if self.rng.percent(self.scenario.duplicated_percent) => 2,
+            _ => 1,
+        };
+        match copies {
+            0 => self.coverage.record("envelopes lost"),
+            2 => self.coverage.record("envelopes doubled"),
+            _ => {}
+        }
+        for _ in 0..copies {
+            let is_late = self.is_fault_phase && self.rng.percent(self.scenario.late_percent);
+            if is_late {
+                self.coverage.record("envelopes late");
+            }
+            let latency = 1 + self.random_below(if is_late { 700 } else { 15 });
+            self.schedule(latency, SimEvent::RaftMessage { from, to, message: message.clone() });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,39 @@
+//! Retention at any moment: members delete files of their logs, whatever else they do. Whoever is away meanwhile may be away for longer than retention.
+
+use mqcontainer::protocol::ids::PhysicalOffset;
+
+use super::member::SEGMENT_BYTES;
+use super::{START_MILLIS, World};
+
+/// Long enough ago for any `fileReservedTime` of these members, whatever their clocks say.
+const EXPIRED_MILLIS: i64 = START_MILLIS - 1_000 * 3_600_000;
+/// Files of the log that are younger, at the most.
+const UNEXPIRED_FILES_MAX: u64 = 5;
+
+impl World {
+    /// One member cleans, or all that live.
+    pub(super) fn run_retention(&mut self, member: usize) {
+        let on_all_members = self.rng.percent(60);
+        let unexpired_files = usize::try_from(self.rng.below(UNEXPIRED_FILES_MAX)).unwrap();
+        let oldest_pending = self.delayed_messages.oldest_pending_offset(self.now).unwrap_or(PhysicalOffset(i64::MAX));
+        for member in (0..self.nodes.len()).filter(|other| on_all_members || *other == member) {
+            let node = &mut self.nodes[member];
+            let Some(running) = &mut node.running else { continue };
+            let log = &node.config.store.commit_log;
+            let mut files = node.disk.paths();
+            let ends_before = |name: &str| {
+                name.parse::<i64>().is_ok_and(|base| base + i64::try_from(SEGMENT_BYTES).unwrap() <= oldest_pending.0)
+            };
+            files.retain(|path| {
+                path.starts_with(log) && path.file_name().is_some_and(|name| ends_before(&name.to_string_lossy()))
+            });
+            files.truncate(files.len().saturating_sub(unexpired_files));
+            files.iter().for_each(|path| node.disk.set_modified(path, EXPIRED_MILLIS));
+            let expired = files.last().map(|path| path.display().to_string());
+            running.machine.store.delete_expired();
+            self.trace(|| format!("the log of n{member} has expired up to {expired:?}"));
+            self.schedule_turn(member, 0);
+            self.coverage.record("logs cleaned");
+        }
+    }
+}

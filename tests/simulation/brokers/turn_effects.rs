@@ -1,0 +1,139 @@
+//! What a turn of a broker asks of its surroundings, written down: the world carries it out later, loses it or lets it fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer::broker::Upstream;
+use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
+use mqcontainer::broker::engine::core::Core;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
+use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer::store::{Job, ReadError, ReadMode, View};
+
+use crate::brokers::member::member_at;
+
+/// What a file holds.
+#[derive(Clone, Copy)]
+pub enum FileKind {
+    Table(ConfigFile),
+    Epochs,
+    Slaves,
+}
+
+/// A file that the I/O pool is to write.
+pub struct FileWrite {
+    pub kind: FileKind,
+    pub content: Vec<u8>,
+    /// What must be on disk before.
+    pub before: Option<PrePersistHook>,
+}
+
+/// A request to another member; to the one whose log is copied when none is named.
+pub struct Call {
+    pub to: Option<usize>,
+    pub command: Command,
+    pub timeout_millis: u64,
+    pub then: AfterCall,
+}
+
+/// The search of a reset, which every world runs as it runs scans.
+pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
+    #[derive(Debug)]
+    struct Search(OffsetSearch);
+
+    impl Scan for Search {
+        fn read(&self, view: &View, patience: ReadMode) -> Result<Event, ReadError> {
+            let offsets = mqcontainer::broker::offsets_by_time(view, &self.0, patience)?;
+            Ok(Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Ok(offsets) })
+        }
+
+        fn failure_event(&self, reason: String) -> Event {
+            Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Err(reason) }
+        }
+    }
+    Arc::new(Search(search))
+}
+
+/// All that a turn leaves to the world.
+pub struct TurnEffects {
+    view: View,
+    pub replies: Vec<(RequestId, Command)>,
+    /// Requests to clients, such as transaction checks.
+    pub pushes: Vec<Command>,
+    pub jobs: Vec<Job>,
+    pub files: Vec<FileWrite>,
+    pub calls: Vec<Call>,
+    /// Delay levels that want to be read, from where on.
+    pub delayed_reads: Vec<(usize, QueueOffset)>,
+    pub scans: Vec<Arc<dyn Scan>>,
+    /// What other masters are to store.
+    pub escapes: Vec<(Vec<u8>, AfterEscape)>,
+    pub new_upstream: Option<Upstream>,
+    /// Parts of the log with messages that this broker has numbered.
+    pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
+}
+
+impl TurnEffects {
+    /// None yet; the view is that of the broker's store.
+    pub fn new(view: View) -> TurnEffects {
+        TurnEffects {
+            view,
+            replies: Vec::new(),
+            pushes: Vec::new(),
+            jobs: Vec::new(),
+            files: Vec::new(),
+            calls: Vec::new(),
+            delayed_reads: Vec::new(),
+            scans: Vec::new(),
+            escapes: Vec::new(),
+            new_upstream: None,
+            appended: Vec::new(),
+        }
+    }
+}
+
+impl Host for TurnEffects {
+    fn write<T>(&mut self, writing: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
+        let end = |view: &View| view.log_range().1;
+        let from = end(&self.view);
+        let result = work();
+        if matches!(writing, LogWrite::Messages { .. }) {
+            self.appended.push((from, end(&self.view)));
+        }
+        (result, Duration::ZERO)
+    }
+
+    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+        self.files.push(FileWrite { kind: FileKind::Table(file), content, before });
+    }
+
+    fn submit_job(&mut self, job: Job) {
+        self.jobs.push(job);
+    }
+
+    fn execute(&mut self, _: &Core, action: Action) {
+        let file = |kind, content: String| FileWrite { kind, content: content.into_bytes(), before: None };
+        match action {
+            Action::Reply { to, response } => self.replies.push((to, response)),
+            Action::NotifyClient { command, .. } => self.pushes.push(command),
+            Action::SaveEpochs { content } => self.files.push(file(FileKind::Epochs, content)),
+            Action::SaveSlaves { content } => self.files.push(file(FileKind::Slaves, content)),
+            Action::CallMember { address, command, timeout_millis, then } => {
+                self.calls.push(Call { to: member_at(&address), command, timeout_millis, then });
+            }
+            Action::CallUpstream { command, then } => {
+                self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
+            }
+            Action::ReadDelayed { level, from } => self.delayed_reads.push((level, from)),
+            Action::Scan(scan) => self.scans.push(scan),
+            Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
+            Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
+            Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
+            // Nobody pulls here, and nobody looks at what NameServers are told.
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Disks that turn a bit while a broker is down, and people who delete what is derived from its log.
+
+use std::ops::Range;
+
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+
+use super::*;
+
+/// Of a hundred starts behind which a bit is turned in runs that have this fault.
+const BIT_FLIP_PERCENT: u64 = 30;
+
+/// What became of the logs.
+pub struct Corruption {
+    rng: SimRng,
+    /// Whether bits turn in this run.
+    is_enabled: bool,
+    /// Records that are not what they were, in some log.
+    corrupt_at: Vec<Range<i64>>,
+    /// What they are now.
+    corrupt_records: Vec<Vec<u8>>,
+    /// The queue of a message whose topic, queue or number was hit: of these there is no checksum.
+    affected_queue: Option<i32>,
+}
+
+/// Where a record has the number of its queue, and its own in it.
+const QUEUE_ID_BYTES: Range<usize> = 12..16;
+const QUEUE_OFFSET_BYTES: Range<usize> = 20..28;
+
+impl Corruption {
+    pub fn new(mut rng: SimRng) -> Corruption {
+        let is_enabled = rng.percent(30);
+        Corruption { rng, is_enabled, corrupt_at: Vec::new(), corrupt_records: Vec::new(), affected_queue: None }
+    }
+
+    /// Whether the record that begins there was damaged.
+    pub fn corrupt_at(&self, position: i64) -> bool {
+        self.corrupt_at.iter().any(|range| range.contains(&position))
+    }
+
+    /// How far queues are, without one that may have another end where a bit has turned.
+    pub fn comparable_ends(&self, mut ends: offset_continuity::MaxOffsets) -> offset_continuity::MaxOffsets {
+        if let Some(affected_queue) = self.affected_queue {
+            ends.values_mut().for_each(|queues| queues.retain(|queue, _| *queue != affected_queue));
+        }
+        ends
+    }
+
+    /// A part of a log without the records that may differ.
+    pub fn mask_corruption(&self, at: PhysicalOffset, log: Bytes) -> Bytes {
+        if self.corrupt_at.is_empty() {
+            return log;
+        }
+        let mut log = log.to_vec();
+        for range in &self.corrupt_at {
+            let local_index = |position: i64| usize::try_from(position - at.0).unwrap_or(0).min(log.len());
+            let (start, end) = (local_index(range.start), local_index(range.end));
+            log[start..end].fill(0);
+        }
+        log.into()
+    }
+}
+
+impl Corruption {
+    /// Whether the disk has damaged the record at a position.
+    pub(super) fn is_corrupt_at(&self, position: i64) -> bool {
+        self.corrupt_at.iter().any(|range| range.contains(&position))
+    }
+
+    /// Whether a message with this body was damaged: its times may be other ones.
+    pub(super) fn is_body_corrupt(&self, body: &[u8]) -> bool {
+        self.corrupt_records.iter().any(|record| record.windows(body.len()).any(|part| part == body))
+    }
+}
+
+impl World {
+    /// One record at most is hit in a run, so that whatever else is lost was lost by the program.
+    pub(super) fn corrupt_before_start(&mut self, member: usize, disk: &SimDisk) {
+        let is_injected = self.bug == Some(Bug::TruncateAtCorruption);
+        let wanted = if self.bug.is_some() { is_injected } else { self.corruption.is_enabled };
+        if !wanted || !self.corruption.corrupt_at.is_empty() || !self.corruption.rng.percent(BIT_FLIP_PERCENT) {
+            return;
+        }
+        let store = self.members[member].config.store.clone();
+        let records = disk.records(&store.commit_log);
+        // The newest ones may be torn; and a log of few records has no middle.
+        let Some(older_count) = records.len().checked_sub(10).filter(|older_count| *older_count > 0) else { return };
+        let (path, base, range) =
+            records[usize::try_from(self.corruption.rng.below(older_count as u64)).unwrap()].clone();
+        let (offset_in_record, position) =
+            (self.corruption.rng.below(range.len() as u64) as usize, (base + range.start) as i64);
+        let record = &disk.content(&path).unwrap_or_default()[range.clone()];
+        if QUEUE_ID_BYTES.contains(&offset_in_record)
+            || QUEUE_OFFSET_BYTES.contains(&offset_in_record)
+            || topic_range(record).contains(&offset_in_record)
+        {
+            self.corruption.affected_queue = Some(i32::from_be_bytes(record[QUEUE_ID_BYTES].try_into().unwrap()));
+        }
+        if QUEUE_ID_BYTES.contains(&offset_in_record) || topic_range(record).contains(&offset_in_record) {
+            self.load.offsets.forget(position);
+        }
+        disk.flip_bit(&path, range.start + offset_in_record, self.corruption.rng.below(8) as u8);
+        let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
+        let deleted_mask = self.corruption.rng.below(8);
+        for file in disk.paths() {
+            if (0..).zip(&derived).any(|(bit, derived)| deleted_mask >> bit & 1 == 1 && file.starts_with(derived)) {
+                disk.delete_durably(&file);
+            }
+        }
+        if is_injected {
+            let file = disk.open(&path, OpenMode::Existing).unwrap();
+            file.zero(range.start as u64, store.commit_log_file_bytes - range.start as u64).unwrap();
+            disk.paths()
+                .iter()
+                .filter(|file| file.starts_with(&store.commit_log) && **file > path)
+                .for_each(|f| disk.delete_durably(f));
+        }
+        self.trace(|| {
+            format!("a bit of {member} turns in byte {offset_in_record} of the record at {position}; {deleted_mask:03b} of what is derived is gone")
+        });
+        self.coverage.flipped_bits += 1;
+        self.corruption.corrupt_records.push(disk.content(&path).unwrap_or_default()[range.clone()].to_vec());
+        self.corruption.corrupt_at.push(position..position + range.len() as i64);
+    }
+}
+
+/// Where a record has its topic. With a turned bit there, or in its queue, it is a whole message of another queue.
+fn topic_range(record: &[u8]) -> Range<usize> {
+    let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
+    let end = record.len() - view.properties.len() - 2;
+    end - view.topic.len()..end
+}

@@ -1,0 +1,163 @@
+//! New disks for all members, one after the other, each when all are ready: what `/readyz` says decides.
+//!
+//! The leader is the last. It is told to give way, copies a follower, and then has every message that was acknowledged.
+
+use mqcontainer::broker::{CatchUpStatus, UpstreamStatus};
+use mqcontainer::protocol::codes::request;
+
+use super::group::RequestKind;
+use super::*;
+use crate::brokers::invariants::ready;
+
+/// A follower asks its leader so often.
+const POLL_INTERVAL_MILLIS: i64 = 1_000;
+/// What the leader has said of its log may be so old.
+const MAX_STATUS_AGE_MILLIS: i64 = 4_000;
+/// Disks are replaced so often in a run.
+const REPLACED_MAX: usize = 6;
+
+/// An operator with new disks.
+pub(super) struct DiskReplacement {
+    rng: SimRng,
+    is_enabled: bool,
+    replaced: usize,
+    /// Followers that have a new disk and were not ready since.
+    has_new_disk: Vec<bool>,
+    /// What the leader had when its disk was replaced, until it leads again.
+    leader_messages: Vec<AcknowledgedMessage>,
+}
+
+impl DiskReplacement {
+    pub(super) fn new(members: usize, mut rng: SimRng, bug: Option<Bug>) -> DiskReplacement {
+        let enabled_by_seed = rng.percent(40);
+        let is_enabled = bug.map_or(enabled_by_seed, |bug| matches!(bug, Bug::ReadyAtOnce | Bug::SkipQueueEndsQuery));
+        DiskReplacement {
+            rng,
+            is_enabled,
+            replaced: 0,
+            has_new_disk: vec![false; members],
+            leader_messages: Vec::new(),
+        }
+    }
+}
+
+impl World {
+    /// Followers ask how long their leader's log is, and for the positions of its delay levels when they may act for it.
+    pub(super) fn poll_leader(&mut self) {
+        self.schedule(POLL_INTERVAL_MILLIS, SimEvent::PollLeader);
+        for member in 1..self.members.len() {
+            let Some((incarnation, to)) = self.members[member]
+                .running
+                .as_ref()
+                .and_then(|running| Some((running.incarnation, running.upstream?)))
+            else {
+                continue;
+            };
+            if self.disk_replacement.is_enabled {
+                self.send_query((member, incarnation), (to, request::GET_BROKER_HA_STATUS), RequestKind::LogEnd);
+            }
+            if self.uses_pre_online {
+                self.send_query((member, incarnation), (to, request::GET_ALL_DELAY_OFFSET), RequestKind::DelayOffsets);
+            }
+        }
+    }
+
+    /// What `/readyz` would say of a member.
+    fn is_ready(&self, member: usize) -> bool {
+        let Some(running) = &self.members[member].running else { return false };
+        let is_online = running.machine.core.ha.presence() == Presence::Online;
+        is_online && !running.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
+            || self.bug == Some(Bug::ReadyAtOnce)
+    }
+
+    /// A follower with a new disk is ready for the first time: then it has all that its leader had when that was asked last.
+    pub(super) fn check_readiness(&mut self, member: usize) -> Result<(), String> {
+        if !self.disk_replacement.has_new_disk[member] || !self.is_ready(member) {
+            return Ok(());
+        }
+        let replication_status = self.members[member].running.as_ref().and_then(|running| running.replication_status);
+        let reported_end = match replication_status {
+            // Nobody replaces the next disk while the leader is away.
+            Some(CatchUpStatus { upstream: UpstreamStatus::Unreachable, .. }) => return Ok(()),
+            Some(CatchUpStatus { upstream: UpstreamStatus::EndsAt(end), .. }) => end.0,
+            _ => i64::MAX,
+        };
+        self.disk_replacement.has_new_disk[member] = false;
+        self.trace(|| format!("{member} is ready"));
+        let log_start = self.log_start(member).max(self.log_start(LEADER));
+        let held = self.acknowledged_held_by(member, log_start);
+        let is_old_enough = |message: &&AcknowledgedMessage| {
+            message.acknowledged_at + MAX_STATUS_AGE_MILLIS < self.now && message.physical_offset < reported_end
+        };
+        let missing =
+            self.load.acknowledged_from(log_start).filter(is_old_enough).map(|message| message.physical_offset);
+        let missing = missing
+            .filter(|physical_offset| !held.contains(physical_offset) && !self.corruption.corrupt_at(*physical_offset));
+        ready::check(member, &missing.collect::<Vec<_>>())
+    }
+
+    /// A leader with a new disk leads: all that it had came back from its followers.
+    pub(super) fn check_leader_restored(&mut self) -> Result<(), String> {
+        let (log_start, leader_messages) =
+            (self.log_start(LEADER), std::mem::take(&mut self.disk_replacement.leader_messages));
+        let is_present = |message: &AcknowledgedMessage| {
+            self.load
+                .acknowledged
+                .iter()
+                .any(|here| here.physical_offset == message.physical_offset && here.body == message.body)
+        };
+        let must_exist = |message: &&AcknowledgedMessage| {
+            message.physical_offset >= log_start && !self.corruption.corrupt_at(message.physical_offset)
+        };
+        let lost = leader_messages
+            .iter()
+            .filter(must_exist)
+            .filter(|message| !is_present(message))
+            .map(|message| message.physical_offset);
+        ready::check(LEADER, &lost.collect::<Vec<_>>())
+    }
+
+    /// The leader gets a new disk, when nobody sends any more.
+    fn replace_leader_disk(&mut self) {
+        self.trace(|| "the leader gets a new disk, and is to copy a follower".to_owned());
+        self.disk_replacement.leader_messages = self.load.acknowledged.clone();
+        self.kill_broker(LEADER);
+        let store = &self.members[LEADER].config.store;
+        self.disks[self.members[LEADER].node].mount(&store.root, vec![(store.resync_marker(), Default::default())]);
+        self.coverage.leader_disks_replaced += 1;
+        self.restart_leader_with_different_log();
+    }
+
+    /// An operator replaces the disk of the next member, if everybody is ready.
+    pub(super) fn replace_disk(&mut self) {
+        let DiskReplacement { rng, is_enabled, replaced, .. } = &mut self.disk_replacement;
+        if !*is_enabled || *replaced >= REPLACED_MAX || !rng.percent(70) {
+            return;
+        }
+        let is_busy = self.divergence.is_leader_disk_changing()
+            || self.divergence.has_unverified_discards()
+            || self.network.has_partition();
+        if is_busy || !(0..self.members.len()).all(|member| self.is_ready(member)) {
+            return;
+        }
+        let member = (1 + self.disk_replacement.replaced) % self.members.len();
+        // Who gives way waits for something to copy.
+        let has_log =
+            self.members[LEADER].running.as_ref().is_some_and(|running| running.machine.store.written().0 > 0);
+        if member == LEADER && (self.divergence.operator_checks < 3 || !has_log) {
+            return;
+        }
+        self.disk_replacement.replaced += 1;
+        if member == LEADER {
+            return self.replace_leader_disk();
+        }
+        self.trace(|| format!("{member} gets a new disk"));
+        self.kill_broker(member);
+        let root = self.members[member].config.store.root.clone();
+        self.disks[self.members[member].node].mount(&root, Vec::new());
+        self.disk_replacement.has_new_disk[member] = true;
+        self.coverage.follower_disks_replaced += 1;
+        let pause = 1_000 + i64::try_from(self.disk_replacement.rng.below(1_500)).unwrap();
+        self.restart_after(member, pause);
+    }
+}

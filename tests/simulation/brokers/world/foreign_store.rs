@@ -1,0 +1,92 @@
+//! A wrong folder: an operator puts the store of another broker in the place of a member's, and puts it right later.
+
+use super::*;
+use crate::brokers::invariants::store_ownership;
+use crate::brokers::member::config_for_group;
+use crate::disk::FileSnapshot;
+
+/// What lies where it does not belong.
+pub(super) struct ForeignStore {
+    swap: Option<StoreSwap>,
+}
+
+struct StoreSwap {
+    member: usize,
+    /// The member's own store.
+    own_files: FileSnapshot,
+    /// What is there instead.
+    foreign_files: FileSnapshot,
+}
+
+impl ForeignStore {
+    pub(super) fn new() -> ForeignStore {
+        ForeignStore { swap: None }
+    }
+
+    /// Whether a member has the folder of another broker.
+    pub(super) fn is_mounted_at(&self, member: usize) -> bool {
+        self.swap.as_ref().is_some_and(|swap| swap.member == member)
+    }
+}
+
+impl World {
+    /// The broker comes back, and finds the store of broker `b`.
+    pub(super) fn mount_foreign_store(&mut self, member: usize) {
+        if self.foreign_store.swap.is_some() || member == LEADER && self.divergence.is_leader_disk_changing() {
+            return;
+        }
+        self.kill_broker(member);
+        let (disk, root) =
+            (self.disks[self.members[member].node].clone(), self.members[member].config.store.root.clone());
+        let foreign_files = foreign_store_files(&root);
+        let own_files = disk.snapshot(&root);
+        disk.mount(&root, foreign_files.clone());
+        self.trace(|| format!("{member} finds the store of another broker"));
+        self.foreign_store.swap = Some(StoreSwap { member, own_files, foreign_files });
+        self.schedule(100, SimEvent::Start { member });
+    }
+
+    /// An operator looks at a broker that does not start.
+    pub(super) fn restore_own_store(&mut self) -> Result<(), String> {
+        let Some(StoreSwap { member, own_files, foreign_files }) = self.foreign_store.swap.take() else {
+            return Ok(());
+        };
+        let (disk, root) =
+            (self.disks[self.members[member].node].clone(), self.members[member].config.store.root.clone());
+        store_ownership::check(member, self.members[member].running.is_some(), disk.snapshot(&root) == foreign_files)?;
+        self.trace(|| format!("{member} has its own folder again"));
+        self.coverage.foreign_stores += 1;
+        disk.mount(&root, own_files);
+        self.schedule(100, SimEvent::Start { member });
+        Ok(())
+    }
+
+    /// The mark in the folder is lost, so that anybody may open it.
+    pub(super) fn delete_owner_marker(&self, member: usize, disk: &SimDisk) {
+        let owner = self.members[member].config.store.root.join("owner");
+        if self.bug == Some(Bug::OpenForeignStore) && self.foreign_store.is_mounted_at(member) {
+            disk.paths().iter().filter(|path| path.starts_with(&owner)).for_each(|path| disk.delete_durably(path));
+        }
+    }
+}
+
+/// The store of broker `b`, with some messages, as it would be in the folder of a member.
+fn foreign_store_files(root: &Path) -> FileSnapshot {
+    let disk = SimDisk::new(0);
+    let config = config_for_group("b", 0, "brokerRole = \"ASYNC_MASTER\"");
+    let mut foreign_broker = Member { config, node: 0, running: None, incarnations: 0, next_turn_at: None };
+    let now = Now { wall: Millis(START_MILLIS), steady: Moment(START_MILLIS) };
+    foreign_broker.start(&disk, now, 0, None).unwrap();
+    let (mut load, mut rng) = (Load::default(), SimRng::new(0));
+    let running = foreign_broker.running.as_mut().unwrap();
+    for _ in 0..20 {
+        running.request(load.next_message(START_MILLIS, &mut rng).command);
+    }
+    assert_eq!(running.turn(now).appended.len(), 1, "the messages of one turn are one write");
+    relocate(disk.snapshot(&foreign_broker.config.store.root), &foreign_broker.config.store.root, root)
+}
+
+/// The files of a folder as they are in another one.
+pub(super) fn relocate(files: FileSnapshot, from: &Path, to: &Path) -> FileSnapshot {
+    files.into_iter().map(|(path, content)| (to.join(path.strip_prefix(from).unwrap()), content)).collect()
+}

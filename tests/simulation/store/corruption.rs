@@ -1,0 +1,211 @@
+//! Disks that turn bits and lose files: one message is lost, never those behind it.
+
+use std::path::PathBuf;
+
+use mqcontainer::broker::read_delayed_entries;
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::protocol::topic_name::SCHEDULE;
+use mqcontainer::store::{ReadMode, ReadRequest};
+
+use crate::disk::{Crash, SimRng};
+use crate::store::seeds::run;
+use crate::store::world::{LOG_FILE_BYTES, World, path, random_batches};
+
+/// A store with some files of log, durable, and what it is closed by.
+fn filled_world(seed: u64, rng: &mut SimRng) -> World {
+    let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
+    let mut world = World::new(seed, flush);
+    for _ in 0..10 + rng.below(20) {
+        let batches = random_batches(&mut world, rng);
+        world.append(batches).into_iter().for_each(|result| drop(result.unwrap()));
+        world.now += 1_000;
+    }
+    world.now += 60_000;
+    world.run_until_idle();
+    match rng.below(3) {
+        0 => world.stop(),
+        1 => world.crash(Crash::Process),
+        _ => world.crash(Crash::Power),
+    }
+    world
+}
+
+/// Deletes what is derived from the log: all of it, or some.
+fn delete_some_derived_files(world: &World, rng: &mut SimRng) {
+    let selection = rng.below(6);
+    for file in world.disk.paths() {
+        let is_derived = match selection {
+            0 => false,
+            1 => file.starts_with(path("consumequeue")),
+            2 => file.starts_with(path("consumequeue/alpha")),
+            3 => file == path("checkpoint"),
+            4 => file.starts_with(path("index")),
+            _ => {
+                file.starts_with(path("consumequeue")) || file.starts_with(path("index")) || file == path("checkpoint")
+            }
+        };
+        if is_derived {
+            world.disk.delete_durably(&file);
+        }
+    }
+}
+
+/// Whether nothing vouches for what stands there: the place of a message in a queue may be lost with it, when it was the last one.
+fn is_unprotected(world: &World, at: i64) -> bool {
+    let Some(hit) = world.model.iter().find(|message| (message.physical_offset..message.end).contains(&at)) else {
+        return false;
+    };
+    let (offset_in_record, body_end) = (at - hit.physical_offset, 88 + hit.body.len() as i64);
+    matches!(offset_in_record, 12..16 | 20..28 | 36..40) || offset_in_record >= body_end
+}
+
+/// The messages that consumers do not get; they go on from where each answer says.
+fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
+    let view = world.view();
+    let mut missing_messages = Vec::new();
+    for (index, message) in world.model.iter().enumerate() {
+        let request = ReadRequest {
+            topic: &message.topic,
+            queue: QueueId(message.queue),
+            from: QueueOffset(message.queue_offset),
+            max_messages: 1,
+            max_bytes: 1 << 20,
+            filter: None,
+        };
+        let read = view.read(&request, ReadMode::Blocking).unwrap();
+        let found = read.messages.first().map(|bytes| RecordView::parse(bytes, BodyCrc::Trust).unwrap());
+        let is_same =
+            found.is_some_and(|record| record.body == message.body && record.queue_offset.0 == message.queue_offset);
+        if !is_same {
+            missing_messages.push(index);
+        }
+        let (topic, queue, offset) = (&message.topic, message.queue, message.queue_offset);
+        assert!(
+            read.next.0 > offset || may_stall,
+            "a consumer waits for ever at {topic} {queue} {offset}: {:?}",
+            read.status
+        );
+    }
+    missing_messages
+}
+
+#[test]
+fn a_turned_bit_costs_one_message() {
+    run("a_turned_bit_costs_one_message", 400, |seed| {
+        let mut rng = SimRng::new(seed ^ 0xB17);
+        let mut world = filled_world(seed, &mut rng);
+        let end = world.model.last().unwrap().end;
+        let at = usize::try_from(rng.below(end.unsigned_abs())).unwrap();
+        let file = at as u64 / LOG_FILE_BYTES * LOG_FILE_BYTES;
+        let bit = rng.below(8) as u8;
+        world.disk.flip_bit(&log_file(file), at - usize::try_from(file).unwrap(), bit);
+        delete_some_derived_files(&world, &mut rng);
+        world.open();
+        let is_unprotected = is_unprotected(&world, at as i64);
+        let missing_messages = missing_messages(&world, is_unprotected);
+        assert!(
+            missing_messages.len() <= 1,
+            "bit {bit} of byte {at} of {end}: lost {missing_messages:?} of {}",
+            world.model.len()
+        );
+        assert_eq!(world.store().written().0, end, "bit {bit} of byte {at}: the log ends where it did");
+        if !is_unprotected {
+            // What comes later has a number of its own; the world looks at it.
+            let last = world.model.last().unwrap().clone();
+            world.append_one(&last.topic, last.queue, 50).unwrap();
+        }
+    });
+}
+
+fn log_file(start: u64) -> PathBuf {
+    path(&format!("commitlog/{start:020}"))
+}
+
+#[test]
+fn corrupt_message_keeps_its_queue_offset() {
+    let mut world = World::new(1, FlushDiskType::Async);
+    for _ in 0..3 {
+        world.append_one("t", 0, 100).unwrap();
+    }
+    world.run_until_idle();
+    world.stop();
+    let last = usize::try_from(world.model[2].physical_offset).unwrap();
+    world.disk.flip_bit(&log_file(0), last + 100, 0);
+    delete_all_derived_files(&world);
+    world.open();
+    assert_eq!(world.store().first_lost(), Some(PhysicalOffset(last as i64)));
+    assert_eq!(missing_messages(&world, false), [2]);
+    assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 3);
+    world.crash(Crash::Process);
+    world.open();
+    assert_eq!(world.store().first_lost(), None, "it was mended");
+    assert_eq!(missing_messages(&world, false), [2]);
+    assert_eq!(world.append_one("t", 0, 100).unwrap().queue_offset.0, 3);
+}
+
+#[test]
+fn corrupt_delayed_message_does_not_block_later_ones() {
+    let mut world = World::new(2, FlushDiskType::Async);
+    for _ in 0..3 {
+        world.append_one(SCHEDULE, 0, 100).unwrap();
+    }
+    world.run_until_idle();
+    world.stop();
+    let second = usize::try_from(world.model[1].physical_offset).unwrap();
+    world.disk.flip_bit(&log_file(0), second + 100, 0);
+    delete_all_derived_files(&world);
+    world.open();
+    let units = read_delayed_entries(&world.view(), 1, QueueOffset(0), ReadMode::Blocking).unwrap();
+    assert_eq!(units.iter().map(|unit| unit.record.is_some()).collect::<Vec<_>>(), [true, false, true]);
+}
+
+#[test]
+fn message_corrupted_while_stopped_is_not_delivered() {
+    let mut world = World::new(3, FlushDiskType::Async);
+    for _ in 0..3 {
+        world.append_one("t", 0, 100).unwrap();
+    }
+    world.run_until_idle();
+    world.stop();
+    let second = world.model[1].physical_offset;
+    world.disk.flip_bit(&log_file(0), usize::try_from(second).unwrap() + 100, 0);
+    world.open();
+    assert_eq!(world.store().first_lost(), None, "recovery does not read it again");
+    let request = ReadRequest {
+        topic: "t",
+        queue: QueueId(0),
+        from: QueueOffset(0),
+        max_messages: 3,
+        max_bytes: 1 << 20,
+        filter: None,
+    };
+    let read = world.view().read(&request, ReadMode::Blocking).unwrap();
+    assert_eq!((read.messages.len(), read.next.0), (2, 3));
+    assert_eq!(world.view().record_at(PhysicalOffset(second), ReadMode::Blocking).unwrap(), None);
+}
+
+#[test]
+fn record_with_corrupt_topic_is_reported_as_lost() {
+    let mut world = World::new(4, FlushDiskType::Async);
+    for _ in 0..2 {
+        world.append_one("o", 0, 100).unwrap();
+    }
+    world.run_until_idle();
+    world.stop();
+    // Of the first message, which its queue does not miss: "o" becomes "/".
+    world.disk.flip_bit(&log_file(0), 88 + world.model[0].body.len() + 1, 6);
+    delete_all_derived_files(&world);
+    for found in [Some(PhysicalOffset(0)), None] {
+        world.open();
+        assert_eq!((world.store().has_lost_messages(), world.store().first_lost()), (true, found));
+        assert_eq!(missing_messages(&world, false), [0]);
+        world.crash(Crash::Process);
+    }
+}
+
+fn delete_all_derived_files(world: &World) {
+    let derived = |file: &&PathBuf| !file.starts_with(path("commitlog"));
+    world.disk.paths().iter().filter(derived).for_each(|file| world.disk.delete_durably(file));
+}

@@ -1,0 +1,199 @@
+//! A copy whose log begins late numbers the messages of quiet queues as the log does that it copies.
+
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::Disk;
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
+
+use crate::disk::Crash;
+use crate::store::replication::{catch_up, check_replica, follower};
+use crate::store::retention::{expire_all, fill_log_files};
+use crate::store::world::{World, path};
+
+/// A master that has forty messages of a quiet queue behind it, and later ones of another queue.
+fn master() -> World {
+    let mut master = World::new(40, FlushDiskType::Async);
+    (0..40).for_each(|_| drop(master.append_one("quiet", 1, 10).unwrap()));
+    fill_log_files(&mut master, 4);
+    master.run_until_idle();
+    expire_all(&mut master);
+    master.run_until_idle();
+    master.append_one("t", 0, 900).unwrap();
+    master.run_until_idle();
+    let range = master.view().queue_range("quiet", QueueId(1));
+    assert!(master.view().log_range().0 > PhysicalOffset(0) && range.min.0 == 40, "{range:?}");
+    master
+}
+
+/// An empty copy that has been told where the queues of its master end.
+fn replica_with_end_offsets(master: &World, seed: u64) -> World {
+    let mut replica = follower(seed, FlushDiskType::Sync);
+    replica.now = master.now;
+    let ends = master.view().queue_ends();
+    replica.store().set_reported_ends(&ends);
+    assert_eq!(replica.store().reported_ends_position(), None, "not before it is on disk");
+    replica.run_until_idle();
+    assert_eq!(replica.store().reported_ends_position(), Some(PhysicalOffset(ends.position)));
+    replica
+}
+
+/// Opens a copy that has crashed, as the master of what it has.
+fn promote(master: &World, replica: &mut World) {
+    replica.open();
+    let end = replica.store().written().0;
+    replica.model = master.model.iter().filter(|message| message.end <= end).cloned().collect();
+    replica.flushed = replica.store().flushed().0;
+}
+
+/// No queue counts back. One whose newest messages went with the power may go on further than its log.
+fn check_ends(replica: &World) {
+    for message in &replica.model {
+        let end = replica.view().queue_range(&message.topic, QueueId(message.queue)).max.0;
+        assert!(end > message.queue_offset, "{} {} ends at {end}", message.topic, message.queue);
+    }
+}
+
+#[test]
+fn idle_queues_keep_their_offsets_across_replica_crashes() {
+    let master = master();
+    for crash in [Crash::Process, Crash::Power] {
+        for jobs in 0..12 {
+            let mut replica = replica_with_end_offsets(&master, jobs);
+            catch_up(&master, &mut replica, 1_000);
+            for _ in 0..jobs {
+                replica.dispatch();
+                replica.collect_jobs();
+                if !replica.pending_jobs.is_empty() {
+                    replica.run_job(0);
+                }
+            }
+            replica.crash(crash);
+            promote(&master, &mut replica);
+            if replica.store().written().0 == 0 {
+                // Nothing of its log has survived: it is told again before that begins.
+                assert!(crash == Crash::Power && replica.view().queue_ends().ends.is_empty());
+                continue;
+            }
+            for expected_offset in 40..43 {
+                check_ends(&replica);
+                let assigned = replica.append_one("quiet", 1, 10).unwrap().queue_offset.0;
+                assert_eq!(assigned, expected_offset, "{crash:?} after {jobs} jobs");
+                replica.now += 30_000;
+                replica.run_until_idle();
+                replica.crash(crash);
+                replica.open();
+                replica.trim_model_to_log();
+            }
+        }
+    }
+}
+
+#[test]
+fn log_takes_precedence_over_reported_end_offsets() {
+    let mut master = master();
+    // The only one of its queue, so that nothing behind it confirms its number.
+    master.append_one("quiet", 1, 10).unwrap();
+    master.append_one("t", 0, 10).unwrap();
+    master.run_until_idle();
+    for crash in [Crash::Process, Crash::Power] {
+        let mut replica = replica_with_end_offsets(&master, 41);
+        assert_eq!(replica.view().queue_ends().ends["quiet"][&1], 41);
+        catch_up(&master, &mut replica, 1_000);
+        // The log is synced, and no queue.
+        while replica.store().flushed() < replica.store().written() {
+            replica.collect_jobs();
+            replica.run_job(0);
+        }
+        replica.crash(crash);
+        replica.open();
+        replica.store().follow_master();
+        check_replica(&master, &mut replica);
+        let range = replica.view().queue_range("quiet", QueueId(1));
+        assert_eq!((range.min.0, range.max.0), (40, 41), "{crash:?}");
+    }
+}
+
+#[test]
+fn idle_queue_keeps_its_offset_after_queue_files_are_deleted() {
+    let mut master = master();
+    master.crash(Crash::Process);
+    let queues = master.options.store.consume_queue();
+    master
+        .disk
+        .paths()
+        .iter()
+        .filter(|path| path.starts_with(&queues))
+        .for_each(|path| master.disk.delete_durably(path));
+    master.open();
+    assert_eq!(master.view().queue_range("quiet", QueueId(1)).max.0, 40);
+    assert_eq!(master.append_one("quiet", 1, 10).unwrap().queue_offset.0, 40);
+}
+
+#[test]
+fn reported_end_offsets_are_deleted_with_their_topic() {
+    let master = master();
+    let mut replica = replica_with_end_offsets(&master, 42);
+    catch_up(&master, &mut replica, 1_000);
+    replica.run_until_idle();
+    replica.store().delete_topic("quiet");
+    replica.store().persist_deletions()(&replica.disk.clone()).unwrap();
+    replica.crash(Crash::Process);
+    replica.open();
+    assert_eq!(replica.view().queue_range("quiet", QueueId(1)).max.0, 0);
+    assert!(replica.view().queue_range("t", QueueId(0)).max.0 > 0);
+}
+
+#[test]
+fn replica_discards_end_offsets_when_it_switches_logs() {
+    let mut replica = replica_with_end_offsets(&master(), 1);
+    assert_eq!(replica.view().queue_ends().ends["quiet"][&1], 40);
+    replica.store().clear_reported_ends();
+    assert_eq!(replica.store().reported_ends_position(), None);
+    replica.run_until_idle();
+    assert_eq!(replica.store().reported_ends_position(), Some(PhysicalOffset(0)), "no log may begin late with these");
+    assert!(!replica.view().queue_ends().ends.contains_key("quiet"));
+}
+
+/// What people do to have the queues made anew.
+fn delete_queues(world: &World) {
+    world.disk.remove_dir(&path("consumequeue")).unwrap();
+}
+
+#[test]
+fn end_offset_is_saved_before_the_last_message_expires() {
+    for (changes, is_full) in (0..12).flat_map(|changes| [(changes, false), (changes, true)]) {
+        let mut world = World::new(changes, FlushDiskType::Sync);
+        (0..40).for_each(|_| drop(world.append_one("quiet", 1, 10).unwrap()));
+        fill_log_files(&mut world, 4);
+        world.run_until_idle();
+        expire_all(&mut world);
+        let delete_job = loop {
+            world.collect_jobs();
+            match world.pending_jobs.iter().position(|job| job.name() == "delete files") {
+                Some(index) => break world.pending_jobs.remove(index),
+                None => world.run_job(0),
+            }
+        };
+        world.disk.limit_space(is_full.then_some(0));
+        world.disk.crash_after_changes(changes, |disk| drop(delete_job.run(disk)));
+        world.crash(Crash::Process);
+        world.disk.limit_space(None);
+        delete_queues(&world);
+        world.open();
+        assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40, "{changes} changes, full: {is_full}");
+    }
+}
+
+#[test]
+fn missing_end_offsets_are_saved_at_startup() {
+    let mut world = master();
+    world.stop();
+    world.disk.delete_durably(&path("queueEnds"));
+    world.open();
+    world.run_until_idle();
+    world.crash(Crash::Process);
+    delete_queues(&world);
+    world.open();
+    assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40);
+    let disk = world.disk.clone();
+    assert!(world.store().needs_queue_ends(&disk), "as a slave it would still ask for those that it has never seen");
+}

@@ -1,0 +1,154 @@
+//! What a start finds out about a log, of a group above all; and that the next one knows it too when this one fails.
+
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::{Disk, OpenMode};
+use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::store::{CommitOffsetSource, Options};
+
+use crate::disk::Crash;
+use crate::store::world::{LOG_FILE_BYTES, World, options, path};
+
+/// A member that has stopped; all its messages are committed.
+fn stopped_member(seed: u64) -> World {
+    let commits = Some(CommitOffsetSource::Unknown);
+    let mut world = World::with_options(seed, Options { commits, ..options(FlushDiskType::Sync) });
+    for index in 0..30 {
+        world.append_one("t", index % 2, 700).unwrap();
+    }
+    world.run_until_idle();
+    let end = world.store().written();
+    world.store().commit(end);
+    world.run_until_idle();
+    world.stop();
+    world.options.commits = Some(CommitOffsetSource::InCheckpoint);
+    world
+}
+
+/// Else a record that was never written as a whole would count as damaged, and what follows it as good.
+#[test]
+fn power_loss_is_still_detected_after_a_failed_start() {
+    let mut world = World::new(61, FlushDiskType::Async);
+    world.append_one("t", 0, 100).unwrap();
+    world.now += 60_000;
+    world.run_until_idle();
+    world.append_one("t", 0, 3_000).unwrap();
+    world.append_one("t", 0, 100).unwrap();
+    world.now += 15_000;
+    world.collect_jobs();
+    let sync = world.pending_jobs.iter().position(|job| job.name() == "sync log").unwrap();
+    world.run_job(sync);
+    world.crash(Crash::Power);
+    let log = world.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
+    log.zero(1_024, 512).unwrap();
+    // A wrong file in the way, which somebody removes.
+    let stray_file = path("consumequeue/t/0/00000000000000000320");
+    world.disk.open(&stray_file, OpenMode::Create { len: 1 }).unwrap();
+    assert!(world.try_open().is_err());
+    world.disk.delete_durably(&stray_file);
+    world.open();
+    assert_eq!((world.store().written().0, world.store().has_lost_messages()), (world.model[0].end, false));
+}
+
+/// A member of a DLedger group that has lost what its group had committed would vote as if it had it.
+#[test]
+fn log_loss_is_still_detected_after_a_failed_start() {
+    for corruption in ["the newest files are gone", "the last message is gone", "a bit turned"] {
+        let mut world = stopped_member(60);
+        let last = world.model.last().unwrap().physical_offset.unsigned_abs();
+        let (newest, offset_in_file) =
+            (path(&format!("commitlog/{:020}", last - last % LOG_FILE_BYTES)), last % LOG_FILE_BYTES);
+        match corruption {
+            "a bit turned" => world.disk.flip_bit(&newest, usize::try_from(offset_in_file).unwrap() + 100, 3),
+            "the last message is gone" => {
+                let file = world.disk.open(&newest, OpenMode::Existing).unwrap();
+                file.zero(offset_in_file, LOG_FILE_BYTES - offset_in_file).unwrap();
+            }
+            _ => {
+                let files = world.disk.paths().into_iter().filter(|file| file.starts_with(path("commitlog")));
+                files.filter(|file| *file >= newest).for_each(|file| world.disk.delete_durably(&file));
+            }
+        }
+        if corruption != "the newest files are gone" {
+            // So that all of the log is read.
+            world.disk.remove_dir(&path("consumequeue")).unwrap();
+        }
+        for _ in 0..3 {
+            world.open();
+            assert!(world.store().has_lost_committed() || world.store().has_lost_messages(), "{corruption}");
+            // Something that comes later fails, so nobody has noted it.
+            world.crash(Crash::Process);
+        }
+        // Once it runs, its doubt is on disk, and it knows to be committed what it has.
+        world.open();
+        world.run_until_idle();
+        world.crash(Crash::Process);
+        world.open();
+        assert!(!world.store().has_lost_committed(), "{corruption}");
+    }
+}
+
+#[test]
+fn corrupt_queue_offset_in_uncommitted_record_keeps_the_queue_intact() {
+    // The bytes of the number of the last three records of a queue, 15 to 17: so one becomes 0.
+    for (byte, index) in (20..28).flat_map(|byte| [(byte, 0), (byte, 1), (byte, 2)]) {
+        let mut world = stopped_member(62);
+        world.open();
+        let positions = [(); 3].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+        world.run_until_idle();
+        world.crash(Crash::Process);
+        let file = path(&format!("commitlog/{:020}", positions[index] / LOG_FILE_BYTES * LOG_FILE_BYTES));
+        world.disk.flip_bit(&file, usize::try_from(positions[index] % LOG_FILE_BYTES).unwrap() + byte, 4);
+        world.open();
+        let store = world.store();
+        store.commit(store.written());
+        world.run_until_idle();
+        let range = world.view().queue_range("t", QueueId(0));
+        assert_eq!((range.min.0, range.max.0), (0, 18), "byte {byte} of record {index}");
+    }
+}
+
+#[test]
+fn commit_offset_may_fall_inside_a_recovered_record() {
+    let mut world = stopped_member(63);
+    world.open();
+    let [_, second] = [(); 2].map(|()| world.append_one("t", 0, 100).unwrap());
+    world.run_until_idle();
+    world.crash(Crash::Process);
+    world.open();
+    for (confirmed, visible) in [(second.physical[0] + 3, 16), (second.physical[0] + 50, 16), (second.end, 17)] {
+        world.store().commit(confirmed);
+        world.run_until_idle();
+        assert_eq!(world.store().poisoned(), None);
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, visible);
+    }
+}
+
+/// Number 19 behind 16 looks like a 17 with a turned bit.
+#[test]
+fn replica_of_a_repaired_log_keeps_offsets_after_the_gap() {
+    let mut world = stopped_member(64);
+    world.open();
+    let positions = [(); 5].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+    world.run_until_idle();
+    let store = world.store();
+    store.commit(store.written());
+    world.run_until_idle();
+    world.stop();
+    let file = path(&format!("commitlog/{:020}", positions[2] / LOG_FILE_BYTES * LOG_FILE_BYTES));
+    world
+        .disk
+        .open(&file, OpenMode::Existing)
+        .unwrap()
+        .zero(positions[2] % LOG_FILE_BYTES, positions[4] - positions[2])
+        .unwrap();
+    for is_replica in [false, true] {
+        if is_replica {
+            world.disk.remove(&path("lostMessages")).unwrap();
+        }
+        world.disk.remove_dir(&path("consumequeue")).unwrap();
+        world.open();
+        world.run_until_idle();
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 20, "copy: {is_replica}");
+        world.stop();
+    }
+}

@@ -1,0 +1,137 @@
+//! What a copy gives up goes to a folder of its own, or nothing is given up.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::{Disk, SystemDisk};
+use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
+use mqcontainer::store::{Event, Options, Progress, Store};
+
+use crate::disk::Crash;
+use crate::store::replication::{catch_up, follower};
+use crate::store::world::{LOG_FILE_BYTES, World, options, path};
+
+/// A slave with some files of log, all that is made of them on disk.
+fn filled_follower() -> World {
+    let mut leader = World::new(50, FlushDiskType::Async);
+    for index in 0..40 {
+        leader.append_one("t", index % 2, 700).unwrap();
+    }
+    let mut follower = follower(51, FlushDiskType::Async);
+    catch_up(&leader, &mut follower, 1000);
+    follower.model = leader.model;
+    follower.now += 60_000;
+    follower.run_until_idle();
+    follower
+}
+
+/// What is in a folder of the store.
+fn files_in(world: &World, dir: &str) -> Vec<PathBuf> {
+    world.disk.paths().into_iter().filter(|file| file.starts_with(path(dir))).collect()
+}
+
+/// Gives up what is behind a position; whether that worked.
+fn quarantine_from(world: &mut World, to: PhysicalOffset) -> bool {
+    world.now += 1_000;
+    let now = Millis(world.now);
+    world.store().quarantine_and_truncate(to, now).unwrap();
+    world.events.clear();
+    world.run_until_idle();
+    assert!(world.events.iter().any(|event| matches!(event, Event::Truncated(_) | Event::QuarantineFailed(_))));
+    world.events.iter().any(|event| matches!(event, Event::Truncated(_)))
+}
+
+#[test]
+fn quarantine_on_a_full_disk_leaves_no_files_behind() {
+    let mut world = filled_follower();
+    let to = PhysicalOffset(world.model.iter().rev().nth(3).unwrap().physical_offset);
+    let end = world.store().written();
+    // More often than copies are kept; the disk says that it has room, as one with a quota does.
+    for _ in 0..20 {
+        world.disk.limit_space(Some(4_000));
+        assert!(!quarantine_from(&mut world, to));
+        assert_eq!((files_in(&world, "set-aside"), world.store().written()), (Vec::new(), end));
+    }
+    world.disk.limit_space(None);
+    // One that says how full it is gets no byte.
+    world.disk.set_used_ratio(Some(1.0));
+    let (paths_before, errors) = (world.disk.paths(), world.disk.error_count());
+    assert!(!quarantine_from(&mut world, to));
+    assert_eq!((world.disk.paths(), world.disk.error_count()), (paths_before, errors));
+
+    world.disk.set_used_ratio(None);
+    assert!(quarantine_from(&mut world, to));
+    assert_eq!(world.store().written(), to);
+    assert!(!files_in(&world, "set-aside").is_empty());
+}
+
+#[test]
+fn unfinished_quarantine_is_removed_at_startup() {
+    let mut world = filled_follower();
+    let leftover = path("set-aside/unfinished/commitlog");
+    world.disk.create_dir(&leftover).unwrap();
+    world.disk.replace(&leftover.join("00000000000000000000"), b"some of it", None).unwrap();
+    world.crash(Crash::Process);
+    world.open();
+    assert_eq!(files_in(&world, "set-aside"), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn log_on_a_separate_disk_is_quarantined_on_that_disk() {
+    for separate_dir in ["commitlog", "consumequeue"] {
+        let mut world = filled_follower();
+        let log = files_in(&world, "commitlog");
+        world.stop();
+        world.disk.mount_separately(&path(separate_dir), 0.1);
+        world.disk.replace(&path("give-way"), b"", None).unwrap();
+        world.open();
+        assert_eq!(world.store().written(), PhysicalOffset(0));
+        let quarantined: Vec<PathBuf> =
+            world.disk.paths().into_iter().filter(|file| file.to_string_lossy().contains("set-aside")).collect();
+        let is_log = |file: &&PathBuf| log.iter().any(|log| log.file_name() == file.file_name());
+        let (mut logs, others): (Vec<_>, Vec<_>) =
+            quarantined.iter().partition(|file| is_log(file) && !file.to_string_lossy().contains("consumequeue"));
+        logs.sort();
+        assert_eq!(logs.len(), log.len(), "{quarantined:?}");
+        assert!(
+            logs.iter().all(|file| file.starts_with(path("commitlog")) == (separate_dir == "commitlog")),
+            "{quarantined:?}"
+        );
+        assert!(others.iter().any(|file| file.ends_with("checkpoint")), "{quarantined:?}");
+        assert_eq!(files_in(&world, "consumequeue"), Vec::<PathBuf>::new());
+        assert!(world.disk.content(&path("give-way")).is_none());
+        // And it goes on.
+        world.crash(Crash::Process);
+        world.open();
+    }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "links are made outside of the store")]
+fn resync_keeps_symlinked_directories() {
+    let dir = tempfile::tempdir().unwrap();
+    let [root, other] = ["root", "other"].map(|name| dir.path().join(name));
+    fs::create_dir(&root).unwrap();
+    for name in ["commitlog", "consumequeue"] {
+        fs::create_dir_all(other.join(name)).unwrap();
+        symlink(other.join(name), root.join(name)).unwrap();
+    }
+    let file = "00000000000000000000";
+    fs::write(other.join("commitlog").join(file), vec![7; LOG_FILE_BYTES as usize]).unwrap();
+    fs::write(root.join("give-way"), "").unwrap();
+
+    let mut options: Options = options(FlushDiskType::Async);
+    options.store.commit_log = root.join("commitlog");
+    options.store.root = root.clone();
+    let now = Now { wall: Millis(1_700_000_000_000), steady: Moment(0) };
+    let store = Store::open(options, Arc::new(SystemDisk), now, &Progress::default()).unwrap();
+    assert_eq!(store.written(), PhysicalOffset(0));
+    let is_link = |name: &str| fs::symlink_metadata(root.join(name)).unwrap().is_symlink();
+    assert!(is_link("commitlog") && is_link("consumequeue"));
+    let quarantined = fs::read_dir(root.join("set-aside")).unwrap().next().unwrap().unwrap().path();
+    assert_eq!(fs::read(quarantined.join("commitlog").join(file)).unwrap()[0], 7);
+    assert!(!other.join("commitlog").join(file).exists());
+}
