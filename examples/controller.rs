@@ -16,23 +16,23 @@ use std::process::Command;
 use std::time::Instant;
 
 use support::process::{Process, run_container};
-use support::{Outcome, Peer, broker_table, free_port, get, until};
+use support::{ExampleResult, TestClient, broker_table, free_port, get, wait_until};
 
 const TOPIC: &str = "Switched";
 
 /// The containers are processes of this example, started again with a file: `mqcontainer -c FILE` does the same.
-fn main() -> Outcome<()> {
+fn main() -> ExampleResult<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
         None => tokio::runtime::Runtime::new()?.block_on(demonstrate()),
     }
 }
 
-async fn demonstrate() -> Outcome<()> {
-    let (dir, peer) = (tempfile::tempdir()?, Peer::new());
+async fn demonstrate() -> ExampleResult<()> {
+    let (dir, peer) = (tempfile::tempdir()?, TestClient::new());
     let nodes = [0, 1, 2].map(|number| Node::new(dir.path(), number));
     println!("container 0 has this file, the others differ in ports and paths:\n{}", nodes[0].configuration(&nodes));
-    let mut processes = nodes.iter().map(|node| node.start(&nodes)).collect::<Outcome<Vec<Process>>>()?;
+    let mut processes = nodes.iter().map(|node| node.start(&nodes)).collect::<ExampleResult<Vec<Process>>>()?;
     let roles = wait_until_ready(&nodes).await?;
     let old_master = roles.iter().position(|role| role.contains("is master")).ok_or("no master")?;
     let namesrv = local_address(nodes[(old_master + 1) % 3].namesrv);
@@ -56,8 +56,8 @@ async fn demonstrate() -> Outcome<()> {
 }
 
 /// As a producer does: to the master that the NameServer names, and again if that fails.
-async fn send(peer: &Peer, namesrv: &str, body: &str) {
-    until("a master takes the message", || async {
+async fn send(peer: &TestClient, namesrv: &str, body: &str) {
+    wait_until("a master takes the message", || async {
         let Some((_, master)) = peer.route(namesrv, "TBW102").await.unwrap_or_default().pop() else { return false };
         peer.send(&master, TOPIC, body).await.is_ok()
     })
@@ -65,10 +65,11 @@ async fn send(peer: &Peer, namesrv: &str, body: &str) {
 }
 
 /// Waits until /readyz of each says 200, and shows what it says of its broker.
-async fn wait_until_ready(nodes: &[Node]) -> Outcome<Vec<String>> {
+async fn wait_until_ready(nodes: &[Node]) -> ExampleResult<Vec<String>> {
     let http_get = |node: &Node| get(([127, 0, 0, 1], node.http).into(), "/readyz");
     for node in nodes {
-        until("the container is ready", || async { http_get(node).await.is_ok_and(|(status, _)| status == 200) }).await;
+        wait_until("the container is ready", || async { http_get(node).await.is_ok_and(|(status, _)| status == 200) })
+            .await;
     }
     let mut lines = Vec::new();
     for node in nodes {
@@ -120,9 +121,9 @@ impl Node {
         )
     }
 
-    fn start(&self, all: &[Node]) -> Outcome<Process> {
+    fn start(&self, all: &[Node]) -> ExampleResult<Process> {
         let file = self.dir.with_extension("toml");
         std::fs::write(&file, self.configuration(all))?;
-        Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
+        Ok(Process::start_unchecked(Command::new(std::env::current_exe()?).arg(file))?.0)
     }
 }

@@ -16,26 +16,26 @@ use std::process::Command;
 
 use mqcontainer::protocol::ids::QueueOffset;
 use support::process::{Process, run_container};
-use support::{Outcome, Peer, broker_table, free_port, until};
+use support::{ExampleResult, TestClient, broker_table, free_port, wait_until};
 
 const TOPIC: &str = "Crossed";
 
 /// Both containers are processes of this example, started again with a file: `mqcontainer -c FILE` does the same.
-fn main() -> Outcome<()> {
+fn main() -> ExampleResult<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
         None => tokio::runtime::Runtime::new()?.block_on(demonstrate()),
     }
 }
 
-fn start(file: &Path) -> Outcome<Process> {
-    Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
+fn start(file: &Path) -> ExampleResult<Process> {
+    Ok(Process::start_unchecked(Command::new(std::env::current_exe()?).arg(file))?.0)
 }
 
-async fn demonstrate() -> Outcome<()> {
+async fn demonstrate() -> ExampleResult<()> {
     let dir = tempfile::tempdir()?;
     let crossed = Crossed::write(dir.path())?;
-    let peer = Peer::new();
+    let peer = TestClient::new();
     let first = start(&crossed.files[0])?;
     let second = start(&crossed.files[1])?;
     crossed.wait_until_caught_up(&peer).await;
@@ -46,7 +46,7 @@ async fn demonstrate() -> Outcome<()> {
     crossed.wait_until_caught_up(&peer).await;
     println!("SEND_OK: broker-a and its slave have it, broker-b and its slave have it");
     // Topics do not travel in the log: a master tells its slaves of them, which takes a moment.
-    until("the slaves know the topic", || async {
+    wait_until("the slaves know the topic", || async {
         peer.pull(&crossed.slave_a, TOPIC, QueueOffset(0)).await.is_ok()
             && peer.pull(&crossed.slave_b, TOPIC, QueueOffset(0)).await.is_ok()
     })
@@ -54,19 +54,19 @@ async fn demonstrate() -> Outcome<()> {
 
     second.kill()?;
     println!("container 2 is killed");
-    until("clients find the slave of broker-b in its place", || async {
+    wait_until("clients find the slave of broker-b in its place", || async {
         let masters = peer.route(&crossed.namesrv, TOPIC).await.unwrap_or_default();
         masters.contains(&("broker-b".to_owned(), crossed.slave_b.clone()))
     })
     .await;
     println!("clients find {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
     println!("consumers of broker-b go on at its slave: {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 2).await?);
-    until("broker-a misses its slave", || async {
+    wait_until("broker-a misses its slave", || async {
         peer.ha_status(&crossed.master_a).await.is_ok_and(|status| status.ha_connection_info.is_empty())
     })
     .await;
     // enableAutoInSyncReplicas: with one replica alive, minInSyncReplicas counts.
-    until("broker-a takes messages alone", || async {
+    wait_until("broker-a takes messages alone", || async {
         peer.send(&crossed.master_a, TOPIC, "3 to broker-a").await.is_ok()
     })
     .await;
@@ -95,7 +95,7 @@ struct Crossed {
 
 impl Crossed {
     /// Writes the files of both containers.
-    fn write(dir: &Path) -> Outcome<Crossed> {
+    fn write(dir: &Path) -> ExampleResult<Crossed> {
         let namesrv = free_port();
         let [master_a, slave_b, master_b, slave_a] = [(); 4].map(|()| free_port());
         let kv = dir.join("kvConfig.json");
@@ -118,14 +118,14 @@ impl Crossed {
     }
 
     /// Waits until all four serve, and each master has a slave that has all of its log.
-    async fn wait_until_caught_up(&self, peer: &Peer) {
-        until("all four are registered", || async {
+    async fn wait_until_caught_up(&self, peer: &TestClient) {
+        wait_until("all four are registered", || async {
             let Ok(route) = peer.route_data(&self.namesrv, "TBW102").await else { return false };
             route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).eq([2, 2])
         })
         .await;
         for master in [&self.master_a, &self.master_b] {
-            until("a slave that is 0 bytes behind", || async {
+            wait_until("a slave that is 0 bytes behind", || async {
                 let Ok(status) = peer.ha_status(master).await else { return false };
                 matches!(&status.ha_connection_info[..], [slave] if slave.diff == 0)
             })
@@ -134,7 +134,7 @@ impl Crossed {
     }
 
     /// Fails unless both masters answer SEND_OK, which they do when their slaves have the message.
-    async fn send_both(&self, peer: &Peer, number: usize) -> Outcome<()> {
+    async fn send_both(&self, peer: &TestClient, number: usize) -> ExampleResult<()> {
         peer.send(&self.master_a, TOPIC, &format!("{number} to broker-a")).await?;
         peer.send(&self.master_b, TOPIC, &format!("{number} to broker-b")).await?;
         Ok(())

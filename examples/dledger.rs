@@ -12,16 +12,16 @@ mod support;
 
 use std::time::Instant;
 
-use support::{Outcome, Peer, Running, free_port, member_tables, until};
+use support::{ExampleResult, RunningContainer, TestClient, free_port, member_tables, wait_until};
 
 const TOPIC: &str = "Elected";
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> ExampleResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("broker-d", &ports, dir.path()).concat();
-    let running = Running::start_in(dir, &tables).await?;
-    let peer = Peer::new();
+    let running = RunningContainer::start_in(dir, &tables).await?;
+    let peer = TestClient::new();
 
     let first = leader(&running, &peer).await?;
     println!("the leader is {first}");
@@ -30,34 +30,36 @@ async fn main() -> Outcome<()> {
     }
     println!("SEND_OK: two of three members have it");
     // Before that the group needs every member, and this page says 503.
-    until("any one member may go", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
-        .await;
+    wait_until("any one member may go", || async {
+        running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
+    })
+    .await;
 
     let member = ports.iter().position(|port| first.ends_with(&format!(":{port}"))).ok_or("not a member")?;
     let removed = Instant::now();
     let response = peer.remove_broker_id(&running.admin, "broker-d", i64::try_from(member)?).await?;
     println!("REMOVE_BROKER DefaultCluster:broker-d:{member}: code {}", response.code);
     let next = leader_other_than(&running, &peer, &first).await?;
-    until("the next leader takes messages", || async { peer.send(&next, TOPIC, "4").await.is_ok() }).await;
+    wait_until("the next leader takes messages", || async { peer.send(&next, TOPIC, "4").await.is_ok() }).await;
     println!("producers go on at {next} after {} ms", removed.elapsed().as_millis());
     println!("it has {:?}", peer.pull_all(&next, TOPIC, 4).await?);
 
-    let (_, ready) = running.page("/readyz").await?;
+    let (_, ready) = running.http_get("/readyz").await?;
     print!("{ready}");
     running.stop().await;
     Ok(())
 }
 
 /// Where clients find the leader: the member that is registered under id 0.
-async fn leader(running: &Running, peer: &Peer) -> Outcome<String> {
+async fn leader(running: &RunningContainer, peer: &TestClient) -> ExampleResult<String> {
     leader_other_than(running, peer, "").await
 }
 
-async fn leader_other_than(running: &Running, peer: &Peer, previous: &str) -> Outcome<String> {
+async fn leader_other_than(running: &RunningContainer, peer: &TestClient, previous: &str) -> ExampleResult<String> {
     let found = || async {
         let route = peer.route(&running.namesrv, "TBW102").await.unwrap_or_default();
         route.into_iter().find(|(name, address)| name == "broker-d" && address != previous).map(|(_, address)| address)
     };
-    until("a leader is registered", || async { found().await.is_some() }).await;
+    wait_until("a leader is registered", || async { found().await.is_some() }).await;
     Ok(found().await.ok_or("it has gone again")?)
 }

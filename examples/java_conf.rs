@@ -7,18 +7,18 @@ mod support;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use support::{Outcome, Peer, Running, free_port, java_conf};
+use support::{ExampleResult, RunningContainer, TestClient, free_port, java_conf};
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> ExampleResult<()> {
     let dir = tempfile::tempdir()?;
     let port = free_port();
     let conf = java_conf("broker-j", port, &dir.path().join("store"));
     println!("broker-j.conf:\n{conf}");
     std::fs::write(dir.path().join("broker-j.conf"), &conf)?;
 
-    let running = Running::start_in(dir, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
-    let peer = Peer::new();
+    let running = RunningContainer::start_in(dir, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
+    let peer = TestClient::new();
     let broker = format!("127.0.0.1:{port}");
 
     let shown = peer.call(&broker, Command { code: request::GET_BROKER_CONFIG, ..Command::default() }).await?;

@@ -4,23 +4,23 @@
 
 mod support;
 
-use support::{Outcome, Peer, Running, broker_table, free_port};
+use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port};
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> ExampleResult<()> {
     let (a, b) = (free_port(), free_port());
-    let running = Running::start(&(broker_table("broker-a", a) + &broker_table("broker-b", b))).await?;
-    let peer = Peer::new();
+    let running = RunningContainer::start(&(broker_table("broker-a", a) + &broker_table("broker-b", b))).await?;
+    let peer = TestClient::new();
     for number in 0..5 {
         peer.send(&format!("127.0.0.1:{a}"), "Orders", &format!("order {number}")).await?;
     }
     peer.send(&format!("127.0.0.1:{b}"), "Orders", "another").await?;
 
     for path in ["/livez", "/readyz", "/brokers"] {
-        let (status, body) = running.page(path).await?;
+        let (status, body) = running.http_get(path).await?;
         println!("{path} {status}\n{body}");
     }
-    let (status, metrics) = running.page("/metrics").await?;
+    let (status, metrics) = running.http_get("/metrics").await?;
     println!(
         "/metrics {status}, {} series; some of them:",
         metrics.lines().filter(|line| !line.starts_with('#')).count()

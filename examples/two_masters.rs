@@ -4,13 +4,13 @@
 
 mod support;
 
-use support::{Outcome, Peer, Running, broker_table, free_port};
+use support::{ExampleResult, RunningContainer, TestClient, broker_table, free_port};
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+async fn main() -> ExampleResult<()> {
     let brokers = broker_table("broker-a", free_port()) + &broker_table("broker-b", free_port());
-    let running = Running::start(&brokers).await?;
-    let peer = Peer::new();
+    let running = RunningContainer::start(&brokers).await?;
+    let peer = TestClient::new();
 
     // TBW102 is the topic every broker has from the start; new topics inherit its settings.
     let masters = peer.route(&running.namesrv, "TBW102").await?;

@@ -24,8 +24,8 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{format_number, median};
 use harness::machine::{self, Machine};
+use harness::output::{format_number, median};
 
 /// Work that a program of benches/java does: `class namesrv warmupSeconds seconds`, which prints "begin", and "end" with the pieces since.
 struct Load {

@@ -13,7 +13,7 @@ use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use mqcontainer::protocol::{frame, json};
 
 use crate::harness::deployment::Deployment;
-use crate::harness::figures::format_number;
+use crate::harness::output::format_number;
 
 /// The timers that wait are due in each of these seconds.
 const DELAY_SECONDS: std::ops::Range<u32> = 3_600..259_200;

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::server::Server;
-use crate::support::tls::Issued;
+use crate::support::tls::TestCertificate;
 
 /// Each has a long header of its own. Together they use all of the server's read buffer and table of headers, as hours of short ones would.
 const HEARTBEATS: u32 = 12;
@@ -38,9 +38,9 @@ pub struct Idle {
 
 pub fn measure(program: &Path, clients: u32, is_tls: bool, are_consumers: bool) -> Idle {
     let dir = tempfile::tempdir().unwrap();
-    let certificate = Issued::new(dir.path()).unwrap();
+    let certificate = TestCertificate::new(dir.path()).unwrap();
     let long_timeouts = "channelExpiredTimeout = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"2m\"\n";
-    let server = Server::native(program, &format!("{}{long_timeouts}", certificate.keys));
+    let server = Server::native(program, &format!("{}{long_timeouts}", certificate.config_lines));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let (before_mib, mut starting, mut open) = (server.memory_mib(), JoinSet::new(), Vec::new());
         for number in 0..clients {

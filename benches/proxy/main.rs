@@ -31,9 +31,9 @@ use std::time::Instant;
 use clap::Parser;
 use serde::Serialize;
 
-use harness::figures::{PROXY_SECTION, format_number, performance_page, publish};
 use harness::machine::{self, Machine};
-use harness::table::{Figure, Table};
+use harness::output::{PROXY_SECTION, format_number, publish, split_performance_doc};
+use harness::table::{MetricSpec, Table};
 use load::{Client, Measurement};
 use server::{Kind, Server};
 
@@ -113,7 +113,7 @@ const DIRECT: &str = "remoting to the broker: CPU of a send";
 /// Figures, and the most that each is to be of Java's.
 const GOALS: [(&str, f64); 4] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25), (LIGHT_P99, 0.25)];
 
-const METRICS: &[Figure<Sample, Option<f64>>] = &[
+const METRICS: &[MetricSpec<Sample, Option<f64>>] = &[
     (SEND, "us", |sample| sample.send.cpu_micros),
     (RECEIVE, "us", |sample| sample.receive.cpu_micros),
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
@@ -145,7 +145,7 @@ fn main() {
         true => Path::new(env!("CARGO_TARGET_TMPDIR")).join("proxy"),
         false => {
             let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
-            publish(&docs, "performance.md", &(performance_page(&docs).0 + &summary(&table(&samples))));
+            publish(&docs, "performance.md", &(split_performance_doc(&docs).0 + &summary(&table(&samples))));
             docs.join("bench")
         }
     };

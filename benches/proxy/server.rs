@@ -112,7 +112,7 @@ fn run(program: &Path, dir: &Path, name: &str, toml: &str) -> Process {
 
 fn await_port(address: &str, process: &mut Process) {
     while TcpStream::connect(address).is_err() {
-        process.must_run();
+        process.assert_running();
         std::thread::sleep(Duration::from_millis(100));
     }
 }

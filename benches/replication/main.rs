@@ -40,7 +40,7 @@ pub struct Arguments {
 
 fn main() {
     let arguments = Arguments::parse();
-    let arguments = Arguments { settings: arguments.settings.settled(), ..arguments };
+    let arguments = Arguments { settings: arguments.settings.with_quick_overrides(), ..arguments };
     let settings = &arguments.settings;
     let java = (!settings.no_java).then(process::java_class_path);
     let mut kinds = vec![Kind::OneContainer, Kind::Processes];

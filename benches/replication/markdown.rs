@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::harness::chart::{Chart, LESS_IS_BETTER, MORE_IS_BETTER, default_legend};
 use crate::harness::deployment::Kind;
-use crate::harness::figures::publish;
+use crate::harness::output::publish;
 use crate::results::{Report, THROUGHPUT};
 
 /// Throughput of a SYNC_MASTER as a multiple of Java's.

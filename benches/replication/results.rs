@@ -6,7 +6,7 @@ use crate::Arguments;
 use crate::harness::deployment::{Idle, Kind};
 use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, command};
-use crate::harness::table::{FAILED, Figure, Table};
+use crate::harness::table::{FAILED, MetricSpec, Table};
 
 /// One run of one deployment; what does not say else is of the SYNC_MASTER.
 #[derive(Clone, Debug, Serialize)]
@@ -42,7 +42,7 @@ pub struct Report {
 
 pub const THROUGHPUT: &str = "saturated: throughput";
 
-const METRICS: [Figure<Sample, f64>; 25] = [
+const METRICS: [MetricSpec<Sample, f64>; 25] = [
     (THROUGHPUT, "messages/s", |sample| sample.saturated.messages_per_s),
     ("saturated: server CPU", "us/message", |sample| sample.saturated.cpu_us_per_message),
     ("saturated: p99", "us", |sample| sample.saturated.p99_us),

@@ -44,7 +44,7 @@ use std::time::Instant;
 use clap::{Parser, Subcommand};
 
 use harness::deployment::{Group, Kind, Plan};
-use harness::figures::format_number;
+use harness::output::format_number;
 use harness::process::java_class_path;
 use results::{MetricValues, Results, Run};
 use rows::{HeavyLoad, Scenario};

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::goals::{self, Bound, Goal};
 use crate::harness::chart::{BarPanel, Chart, LESS_IS_BETTER, MORE_IS_BETTER, default_legend};
 use crate::harness::deployment::Kind;
-use crate::harness::figures::{format_number, performance_page, publish};
+use crate::harness::output::{format_number, publish, split_performance_doc};
 use crate::results::Results;
 use crate::rows::{self, HeavyLoad, Mode, Scenario};
 
@@ -55,7 +55,7 @@ pub fn write(results: &Results, out: &Path) {
     document += &read_section(results);
     document += &multi_broker_section(results);
     document += &restart_section(results);
-    document += &performance_page(out).1;
+    document += &split_performance_doc(out).1;
     let write = |name: &str, content: &str| publish(out, name, content);
     write("performance.md", &document);
     write("bench/performance-cpu.svg", &cpu_chart(results));

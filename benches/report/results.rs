@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Arguments;
 use crate::harness::deployment::Kind;
-use crate::harness::figures::median;
 use crate::harness::generator::Load;
 use crate::harness::machine::{Machine, load_average};
+use crate::harness::output::median;
 
 /// Numbers by name; the unit is the end of the name.
 pub type MetricValues = BTreeMap<String, f64>;

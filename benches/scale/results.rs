@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use crate::Arguments;
 use crate::harness::chart::{BarPanel, Chart, LESS_IS_BETTER, default_legend};
-use crate::harness::figures::{format_number, median, publish};
 use crate::harness::machine::{self, Machine};
+use crate::harness::output::{format_number, median, publish};
 
 /// In the order of their first samples.
 #[derive(Default)]

@@ -21,10 +21,10 @@ use std::time::Duration;
 use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
-use harness::figures::{format_number, median};
 use harness::flood;
 use harness::generator::{self, Generator};
 use harness::machine::Machine;
+use harness::output::{format_number, median};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqcontainer");
 const TOPIC: &str = "turn";

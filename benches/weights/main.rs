@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use harness::figures::median;
 use harness::flood;
 use harness::machine::Machine;
+use harness::output::median;
 use harness::process::{Process, free_port};
 
 const FLOOD: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ fn measure(server: &Path, weights: [u32; 2]) -> [f64; 2] {
     command.args(["run", "-c"]).arg(file).current_dir(&directory).env("RUST_LOG", "warn");
     let mut process = Process::start("container", directory.path(), command);
     while !is_ready(http) {
-        process.must_run();
+        process.assert_running();
         std::thread::sleep(Duration::from_millis(10));
     }
     for port in ports {

@@ -123,7 +123,7 @@ impl Exposition {
         let bounds = buckets.bounds.iter().map(|bound| bound as &dyn Display).chain([&"+Inf" as &dyn Display]);
         let mut total = 0;
         for (bound, count) in bounds.zip(buckets.counts) {
-            total += to_sample;
+            total += count;
             write_metric_line(&mut text, name, Some("bucket"), &labels, Some(("le", bound)), total, None);
         }
         write_metric_line::<&str, _>(&mut text, name, Some("sum"), &labels, None, buckets.sum, None);

@@ -128,9 +128,9 @@ macro_rules! table {
     ($(#[$doc:meta])* $port:ident { $($code:path $(| $lane:ident | $needs:ident)?;)* }) => {
         $(#[$doc])*
         #[deny(unreachable_patterns)]
-        fn $port(code: i32) -> Option<Terms> {
+        fn $port(code: i32) -> Option<RequestPolicy> {
             match code {
-                $($code => Some(Terms { $(lane: Lane::$lane, needs: Needs::$needs,)? ..Terms::default() }),)*
+                $($code => Some(RequestPolicy { $(lane: Lane::$lane, needs: Requirement::$needs,)? ..RequestPolicy::default() }),)*
                 _ => None,
             }
         }

@@ -340,7 +340,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
         assert_eq!(handle(&mut raft, 0, event), [], "not before all of it is here and safe");
     }
     assert!(
-        matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard.suspected_log_loss.is_none())
+        matches!(&handle(&mut raft, 0, matched(90))[..], [Action::Save { hard_state }] if hard_state.suspected_log_loss.is_none())
     );
 }
 

@@ -144,7 +144,7 @@ async fn send(peer: &Peer, cached_master: &mut Option<String>, body: &str) -> bo
     let Some(master) = cached_master else { return false };
     let is_sent = matches!(tokio::time::timeout(REQUEST_TIMEOUT, peer.send(master, TOPIC, body)).await, Ok(Ok(_)));
     if !is_sent {
-        peer.hang_up(master);
+        peer.disconnect(master);
     }
     is_sent
 }
@@ -155,7 +155,7 @@ async fn pull_more(peer: &Peer, broker: &str, bodies: &mut Vec<String>) {
     let batch = match tokio::time::timeout(REQUEST_TIMEOUT, peer.pull(broker, TOPIC, from)).await {
         Ok(Ok(batch)) => batch,
         Ok(Err(_)) | Err(_) => {
-            peer.hang_up(broker);
+            peer.disconnect(broker);
             Vec::new()
         }
     };

@@ -5,7 +5,7 @@ use std::fs;
 use mqcontainer::protocol::properties;
 use mqcontainer::protocol::sql92::{Filter, Incomparable};
 
-use crate::support::chance::Chance;
+use crate::support::rng::SeededRng;
 use crate::{run, server, toolchain};
 
 /// Expressions, each with the properties of one message. `SQL92_SEED` and `SQL92_CASES` ask for others.
@@ -62,7 +62,7 @@ const NOISE: [&str; 16] = ["(", ")", "'", "-", "--", "/*", "*/", ".", ",", "#", 
 
 /// Writes an expression word by word.
 struct ExpressionGenerator {
-    rng: Chance,
+    rng: SeededRng,
     text: String,
 }
 
@@ -180,7 +180,7 @@ impl ExpressionGenerator {
 
 /// An expression, and the properties of a message.
 fn generate_case(seed: u64) -> (String, String) {
-    let mut generator = ExpressionGenerator { rng: Chance::new(seed), text: String::new() };
+    let mut generator = ExpressionGenerator { rng: SeededRng::new(seed), text: String::new() };
     generator.expression(2);
     if generator.rng.permille(100) {
         generator.insert_noise();

@@ -151,7 +151,7 @@ impl Core {
             request::GET_MAX_OFFSET => max_offset(&self.turn, command),
             request::GET_MIN_OFFSET => min_offset(&self.turn, command),
             own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
-            own::STEP_DOWN => self.step_down(actions),
+            own::STEP_DOWN => self.handle_step_down_request(actions),
             request::HEART_BEAT => {
                 let Core { turn, metadata: catalogue, clients, .. } = self;
                 heartbeat(catalogue, clients, turn, client, command, actions)

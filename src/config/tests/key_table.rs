@@ -6,7 +6,7 @@ use super::{fake_host, load};
 use crate::config::keys::{Default, Key, Kind, Section};
 use crate::config::raw::{RawValue, read_toml};
 use crate::config::resolve::default_value;
-use crate::config::{BUILT_IN, Errors, ignored_keys, reference_docs};
+use crate::config::{BUILT_IN, Errors, document, ignored_keys};
 
 #[test]
 fn the_reference_docs_match_the_key_table() {

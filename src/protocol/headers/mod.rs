@@ -193,17 +193,17 @@ macro_rules! header {
 
             /// Sets the header fields; optional ones only when they have a value.
             pub fn encode(&self, ext: &mut $crate::protocol::command::ExtFields) {
-                $($crate::protocol::headers::Slot::put(&self.$field, $wire, ext);)*
+                $($crate::protocol::headers::HeaderField::encode_field(&self.$field, $wire, ext);)*
             }
         }
     };
     (@fill $java:literal, $wire:literal, $field:ident) => {
-        $crate::protocol::headers::Slot::fill($java, $wire, $field)?
+        $crate::protocol::headers::HeaderField::decode_field($java, $wire, $field)?
     };
     (@fill $java:literal, $wire:literal, $field:ident, $default:literal) => {
         match $field {
             None => $default,
-            text => $crate::protocol::headers::Slot::fill($java, $wire, text)?,
+            text => $crate::protocol::headers::HeaderField::decode_field($java, $wire, text)?,
         }
     };
 }

@@ -33,7 +33,7 @@ type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Co
 /// A method with one request and one response, which carries an error as its status; without one it says OK.
 macro_rules! unary {
     ($serve:path) => {
-        unary!($serve, |call| call.requests.one())
+        unary!($serve, |call| call.requests.single())
     };
     ($serve:path, |$call:ident| $read:expr) => {
         |$call| {
@@ -43,10 +43,10 @@ macro_rules! unary {
                     Ok(_) => $serve(&$call.caller, &request).await,
                     Err(error) => Err(error),
                 };
-                let answer = served.map(|mut response| {
-                    (response.status.get_or_insert_with(|| Code::Ok.into()).code(), framed(&response))
+                let outcome = served.map(|mut response| {
+                    (response.status.get_or_insert_with(|| Code::Ok.into()).code(), encode_frame(&response))
                 });
-                respond(&mut $call.responses, answer).await
+                respond(&mut $call.responses, outcome).await
             })
         }
     };

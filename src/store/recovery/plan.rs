@@ -130,7 +130,7 @@ mod tests {
         }
     }
 
-    fn check(disk_state: &DiskState, start: i64, messages: Option<i64>) {
+    fn check(disk_state: &DiskState, start: i64, expected_messages: Option<i64>) {
         assert_eq!(
             plan(disk_state),
             Plan { start: PhysicalOffset(start), expected_messages, is_log_empty: false },

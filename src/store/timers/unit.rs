@@ -136,9 +136,9 @@ mod tests {
             flags: [bool; 5],
             bit in 0..UNIT_BYTES * 8,
         ) {
-            let ([previous, slot, offset, physical], [is_chained, is_late, is_recall, is_far, is_rolled]) = (numbers, flags);
+            let ([previous, slot, offset, physical], [is_chained, is_late, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
             let (previous, tick) = (is_chained.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_late));
-            let (stored, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
+            let (store_time, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
             let unit = TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled };
             let mut bytes = Vec::new();
             unit.encode(&mut bytes);

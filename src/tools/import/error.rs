@@ -45,7 +45,7 @@ pub enum ImportError {
     },
     /// No entry.
     #[error("{} holds no entry, so there is nothing to import{}", root.display(),
-        corruption.as_ref().map(|damage| format!("; what its log begins with is no entry: {corruption}")).unwrap_or_default())]
+        corruption.as_ref().map(|corruption| format!("; what its log begins with is no entry: {corruption}")).unwrap_or_default())]
     Empty {
         /// The store.
         root: PathBuf,

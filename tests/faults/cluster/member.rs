@@ -82,7 +82,7 @@ impl Member {
             command.arg(format!("--add-opens=java.base/{package}=ALL-UNNAMED"));
         }
         command.arg(format!("-Duser.home={}", home.display())).arg(format!("org.apache.rocketmq.{class}"));
-        self.process = Some(Process::until_it_says(command.arg("-c").arg(&self.config_file), "boot success")?.0);
+        self.process = Some(Process::start_until_output(command.arg("-c").arg(&self.config_file), "boot success")?.0);
         Ok(())
     }
 
@@ -120,7 +120,7 @@ impl Member {
     pub fn stop_java(&mut self) -> Outcome<()> {
         let process = self.process.take().ok_or("not running")?;
         process.signal(Signal::TERM)?;
-        process.ended().map(drop)
+        process.wait_for_exit().map(drop)
     }
 
     /// SIGSTOP: it stands still until it is told to go on.

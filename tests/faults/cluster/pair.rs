@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::cluster::member::{self, Member, NetworkHost};
 use crate::load;
-use crate::support::{Outcome, PATIENT, Peer, broker_table, free_port, send_command, until};
+use crate::support::{NO_FAST_FAILURE, Outcome, Peer, broker_table, free_port, send_command, until};
 
 /// Where each of a pair's processes runs.
 #[derive(Clone, Copy)]
@@ -49,7 +49,7 @@ impl Pair {
             format!(
                 "{}{}{role}brokerIP1 = \"{ip}\"\nbrokerIP2 = \"{ip}\"\nstorePathRootDir = \"{}\"\n\
                  flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\n{kept}totalReplicas = 2\n\
-                 inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{PATIENT}{extra_settings}",
+                 inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}{extra_settings}",
                 container(host),
                 broker_table("a", port),
                 path.join(name).display(),

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
+use crate::support::{NO_FAST_FAILURE, Outcome, broker_table, configuration, free_port};
 
 pub struct Program {
     dir: TempDir,
@@ -26,7 +26,7 @@ impl Program {
             let table = broker_table(&format!("b{index}"), *port);
             format!(
                 "{table}flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\nmessageDelayLevel = \"1s 2s\"\n\
-                 cleanFileForciblyEnable = false\nsyncFlushTimeout = \"1h\"\n{PATIENT}"
+                 cleanFileForciblyEnable = false\nsyncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}"
             )
         };
         let tables: String = ports.iter().enumerate().map(table).collect();

@@ -9,7 +9,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use crate::hostile::log_output::flood_log;
 use crate::hostile::setup::SmallContainer;
 use crate::support::process::Process;
-use crate::support::{Outcome, PATIENT, Peer, get, until};
+use crate::support::{NO_FAST_FAILURE, Outcome, Peer, get, until};
 use crate::{disk, namespaces};
 
 const TOPIC: &str = "T";
@@ -87,7 +87,7 @@ async fn fill_disk_then_free_space() -> Outcome<()> {
 
 /// Its configuration, its log and its stores are there, and nothing else.
 fn setup_on_tmpfs() -> Outcome<SmallContainer> {
-    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, PATIENT].concat())?;
+    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, NO_FAST_FAILURE].concat())?;
     let text = setup.read("container.toml")?.replace("FOLDER", &setup.file("").display().to_string());
     disk::mount(&setup.file(""), "100m")?;
     std::fs::write(setup.file("container.toml"), text)?;

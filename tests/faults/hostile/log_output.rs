@@ -73,7 +73,7 @@ async fn log_file_is_rotated_when_full() -> Outcome<()> {
         flood_log(&setup).await?;
     }
     process.signal(Signal::TERM)?;
-    assert!(process.ended()?.success());
+    assert!(process.wait_for_exit()?.success());
     let stderr_lines: Vec<_> = BufReader::new(reader).lines().collect();
     assert!(stderr_lines.is_empty(), "{stderr_lines:?}");
     let mut names = Vec::new();

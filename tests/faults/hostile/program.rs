@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
+use crate::support::{NO_FAST_FAILURE, Outcome, broker_table, configuration, free_port};
 
 /// Everything a peer can be idle or slow for; the program sweeps every eighth of it.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +45,9 @@ impl Program {
             std::array::from_fn(|_| free_port());
         let limits = "[broker.limits]\ninflight_bytes = \"8MiB\"\n";
         let tables = [
-            broker_table("open", default_broker) + &format!("maxMessageSize = {MESSAGE_MAX}\n{PATIENT}") + limits,
+            broker_table("open", default_broker)
+                + &format!("maxMessageSize = {MESSAGE_MAX}\n{NO_FAST_FAILURE}")
+                + limits,
             broker_table("strict", read_only_broker) + "brokerPermission = 4\nautoCreateSubscriptionGroup = false\n",
             broker_table("mute", write_only_broker) + "brokerPermission = 2\n",
         ];

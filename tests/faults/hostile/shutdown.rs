@@ -33,7 +33,7 @@ async fn sighup_causes_graceful_shutdown() -> Outcome<()> {
     let process = start(&setup, "")?;
     consume(&Peer::new(), &setup.brokers[0]).await?;
     process.signal(Signal::HUP)?;
-    assert!(process.ended()?.success());
+    assert!(process.wait_for_exit()?.success());
     assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));
     assert!(!setup.file("first/abort").exists());
     Ok(())
@@ -59,7 +59,7 @@ async fn failure_to_save_one_file_does_not_prevent_saving_the_others() -> Outcom
     // New content is written beside the file first.
     std::fs::create_dir(setup.file("first/config/topics.json.new"))?;
     process.signal(Signal::TERM)?;
-    assert_eq!(process.ended()?.code(), Some(3));
+    assert_eq!(process.wait_for_exit()?.code(), Some(3));
     let log = setup.read("log")?;
     assert!(log.contains("not saved: DefaultCluster_first_0: topics.json: "), "{log}");
     assert!(setup.read("first/config/consumerOffset.json")?.contains("T@readers"));

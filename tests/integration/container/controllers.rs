@@ -116,7 +116,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
     // The Controller hangs up when it has taken note.
     listener.accept().await?.0.readable().await?;
     drop(listener);
-    peer.hang_up(&controller);
+    peer.disconnect(&controller);
     let active_brokers_line = |name: &str, count: u8| {
         format!(
             r#"active_broker_num{{address="{controller}",group="controller",peer_id="n0",cluster="c",broker_set="{name}"}} {count}"#

@@ -56,7 +56,7 @@ impl StoppedPair {
     /// Starts these brokers; the master numbers the next message of the quiet queue.
     async fn assert_offsets_continue(self, tables: &str) -> Outcome<()> {
         let running = Running::start_in(self.dir, tables, |env| env).await?;
-        self.peer.hang_up(&self.address);
+        self.peer.disconnect(&self.address);
         let sent = std::cell::Cell::new(None);
         until("the master takes messages", async || {
             sent.set(self.peer.send(&self.address, "quiet", "new").await.ok());

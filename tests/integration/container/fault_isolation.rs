@@ -169,7 +169,7 @@ async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> Outco
     faults.set_stuck(true);
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let tables = broker_table("a", a) + &broker_table("b", b);
-    let running = Running::begin(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let running = Running::start_without_waiting(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     until_serving(&running, "b").await;
     until("the other one hangs", || async { faults.blocked_calls() > 0 }).await;

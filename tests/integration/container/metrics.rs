@@ -79,7 +79,7 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> Outcome<()
     })
     .await;
     until_metric_is(&running, lag, group, &[3.0]).await;
-    [&master, &slave].into_iter().for_each(|broker| consumer.hang_up(broker));
+    [&master, &slave].into_iter().for_each(|broker| consumer.disconnect(broker));
     until_metric_is(&running, "rocketmq_consumer_connections", "consumer_group=\"g\"", &[]).await;
     sender.send(&master, "T", "another").await?;
     until_metric_is(&running, lag, group, &[4.0]).await;

@@ -13,7 +13,8 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::container::metrics::until_metric_is;
 use crate::support::{
-    DEADLINE, Outcome, PATIENT, Peer, Running, broker_table, create_topic_command, free_port, send_command, until,
+    DEADLINE, NO_FAST_FAILURE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, send_command,
+    until,
 };
 
 /// A consumer that reads only when it is told to.
@@ -163,7 +164,7 @@ async fn revived_messages_are_counted() -> Outcome<()> {
 async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outcome<()> {
     let (port, peer) = (free_port(), Peer::new());
     let keys = "maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n";
-    let running = Running::start(&format!("{}{PATIENT}{keys}", broker_table("a", port))).await?;
+    let running = Running::start(&format!("{}{NO_FAST_FAILURE}{keys}", broker_table("a", port))).await?;
     let broker = format!("127.0.0.1:{port}");
     for (topic, kind) in [("large", "NORMAL"), ("T", "NORMAL"), ("chat", "LITE")] {
         peer.call(&broker, create_topic_command(topic, kind, 1)).await?;

@@ -11,9 +11,9 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::tls::Issued;
+use crate::support::tls::TestCertificate;
 use crate::support::{
-    DEADLINE, Outcome, PATIENT, Peer, Running, broker_table, create_topic_command, free_port, pull_command,
+    DEADLINE, NO_FAST_FAILURE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, pull_command,
     send_command, until,
 };
 
@@ -29,7 +29,7 @@ struct ProxyFixture {
 impl ProxyFixture {
     async fn start(keys: &str) -> Outcome<ProxyFixture> {
         let ports @ [a, b, grpc, remoting] = [(); 4].map(|()| free_port());
-        let brokers = broker_table("a", a) + PATIENT + &broker_table("b", b) + PATIENT;
+        let brokers = broker_table("a", a) + NO_FAST_FAILURE + &broker_table("b", b) + NO_FAST_FAILURE;
         let text = format!("{brokers}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
         let (running, peer) = (Running::start(&text).await?, Peer::new());
         let [a, b, grpc, remoting] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -79,7 +79,7 @@ async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> Outcome<Vec<
     Ok(responses)
 }
 
-async fn connect(address: &str, tls: Option<&Issued>) -> Outcome<Box<dyn Socket>> {
+async fn connect(address: &str, tls: Option<&TestCertificate>) -> Outcome<Box<dyn Socket>> {
     let socket = TcpStream::connect(address).await?;
     Ok(match tls {
         Some(certificate) => Box::new(certificate.handshake(socket).await?),
@@ -87,12 +87,12 @@ async fn connect(address: &str, tls: Option<&Issued>) -> Outcome<Box<dyn Socket>
     })
 }
 
-async fn speaks_remoting(address: &str, tls: Option<&Issued>) -> bool {
+async fn speaks_remoting(address: &str, tls: Option<&TestCertificate>) -> bool {
     let Ok(mut socket) = connect(address, tls).await else { return false };
     exchange(&mut socket, &[send_to("a", "hello")]).await.is_ok_and(|responses| responses[0].code == response::SUCCESS)
 }
 
-async fn speaks_http2(address: &str, tls: Option<&Issued>) -> bool {
+async fn speaks_http2(address: &str, tls: Option<&TestCertificate>) -> bool {
     const SETTINGS: u8 = 4;
     let (Ok(mut socket), mut frame_header) = (connect(address, tls).await, [0; 9]) else { return false };
     socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.is_ok()
@@ -103,10 +103,10 @@ async fn speaks_http2(address: &str, tls: Option<&Issued>) -> bool {
 #[tokio::test]
 async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
-    let certificate = Issued::new(dir.path())?;
+    let certificate = TestCertificate::new(dir.path())?;
     for (mode, plain, encrypted) in [("permissive", true, true), ("enforcing", false, true), ("disabled", true, false)]
     {
-        let proxy = ProxyFixture::start(&format!("{}tls.mode = \"{mode}\"", certificate.keys)).await?;
+        let proxy = ProxyFixture::start(&format!("{}tls.mode = \"{mode}\"", certificate.config_lines)).await?;
         // Who says nothing holds up neither the others nor the stop.
         let _silent = (connect(&proxy.grpc, None).await?, connect(&proxy.remoting, None).await?);
         for (tls, is_accepted) in [(None, plain), (Some(&certificate), encrypted)] {
@@ -122,10 +122,10 @@ async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> Outcome<
 #[tokio::test]
 async fn a_renewed_certificate_is_served_and_open_connections_survive() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
-    let old = Issued::new(dir.path())?;
-    let proxy = ProxyFixture::start(&format!("{}tlsCertWatchIntervalMs = 20", old.keys)).await?;
+    let old = TestCertificate::new(dir.path())?;
+    let proxy = ProxyFixture::start(&format!("{}tlsCertWatchIntervalMs = 20", old.config_lines)).await?;
     let mut open = connect(&proxy.remoting, Some(&old)).await?;
-    let new = Issued::new(dir.path())?;
+    let new = TestCertificate::new(dir.path())?;
     until("the new certificate", || speaks_http2(&proxy.grpc, Some(&new))).await;
     assert!(!speaks_http2(&proxy.grpc, Some(&old)).await);
     assert_eq!(exchange(&mut open, &[send_to("a", "still")]).await?[0].code, response::SUCCESS);
@@ -136,15 +136,15 @@ async fn a_renewed_certificate_is_served_and_open_connections_survive() -> Outco
 async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
     let key = dir.path().join("proxy.key");
-    let mismatched_key = Issued::new(dir.path()).and_then(|_| Ok(fs::read(&key)?))?;
-    let certificate = Issued::new(dir.path())?;
+    let mismatched_key = TestCertificate::new(dir.path()).and_then(|_| Ok(fs::read(&key)?))?;
+    let certificate = TestCertificate::new(dir.path())?;
     for (content, expected_text) in [
         (Some(mismatched_key), "do not belong together"),
         (Some(vec![]), "no unencrypted private key"),
         (None, "No such file"),
     ] {
         content.map_or_else(|| fs::remove_file(&key), |content| fs::write(&key, content))?;
-        let error = ProxyFixture::start(&certificate.keys).await.err().ok_or("it started")?.to_string();
+        let error = ProxyFixture::start(&certificate.config_lines).await.err().ok_or("it started")?.to_string();
         assert!(error.contains(expected_text) && error.contains("proxy.key"), "{error}");
     }
     Ok(())
@@ -154,8 +154,8 @@ async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Ou
 #[tokio::test]
 async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
     let dir = tempfile::tempdir()?;
-    let certificate = Issued::new(dir.path())?;
-    let proxy = ProxyFixture::start(&certificate.keys).await?;
+    let certificate = TestCertificate::new(dir.path())?;
+    let proxy = ProxyFixture::start(&certificate.config_lines).await?;
     let mut socket = TcpStream::connect(&proxy.remoting).await?;
     socket.write_all(b"PROXY TCP4 127.0.0.77 127.0.0.1 4711 8080\r\n").await?;
     let mut socket = certificate.handshake(socket).await?;
@@ -276,7 +276,7 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> Outcom
     let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")], "");
     unregistering.call(&proxy.remoting, unregister).await?;
     until_listed([false, true]).await;
-    disconnecting.hang_up(&proxy.remoting);
+    disconnecting.disconnect(&proxy.remoting);
     until_listed([false, false]).await;
     Ok(())
 }

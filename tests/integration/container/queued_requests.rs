@@ -140,7 +140,7 @@ async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> Outcom
     until("all wait", || async { serving(&running).handle.queued_requests() == 20 }).await;
     let closed_connections = || serving(&running).ports[0].closed(CloseReason::Peer);
     let before = closed_connections();
-    registered.iter().chain(new_clients.iter().map(|peer| &**peer)).for_each(|peer| peer.hang_up(&address));
+    registered.iter().chain(new_clients.iter().map(|peer| &**peer)).for_each(|peer| peer.disconnect(&address));
     until("they are gone", || async { closed_connections() >= before + REGISTERED_CLIENTS as u64 + 20 }).await;
     faults.set_stuck(false);
     assert_eq!(written.await?, Ok(()));

@@ -43,7 +43,7 @@ impl ColocatedPair {
     async fn remove_master(&self) -> Outcome<()> {
         let removed = self.peer.remove_broker(&self.running.admin, "a").await?;
         assert_eq!(removed.code, 0, "{:?}", removed.remark);
-        self.peer.hang_up(&self.master);
+        self.peer.disconnect(&self.master);
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl SeparatePair {
     /// The master's container stops in order and comes back when its folder was changed.
     async fn restart_master(&mut self, change: impl AsyncFnOnce(&SeparatePair, &Path) -> Outcome<()>) -> Outcome<()> {
         let dir = self.master_container.take().ok_or("it is not there")?.stop().await;
-        self.peer.hang_up(&self.brokers[0]);
+        self.peer.disconnect(&self.brokers[0]);
         change(self, dir.path()).await?;
         let master_container = Running::from_text(dir, &self.master_config, self.ports, |env| env).await?;
         master_container.container.settled().await;
@@ -211,7 +211,7 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Out
 
     // As it says.
     pair.peer.remove_broker_id(&pair.running.admin, "a", 1).await?;
-    pair.peer.hang_up(&pair.slave);
+    pair.peer.disconnect(&pair.slave);
     let quarantined = fs::read_dir(slave.join("set-aside"))?.next().ok_or("nothing was set aside")??.path();
     let (restored, root) = (pair.running.file("kept"), slave);
     fs::rename(quarantined, &restored)?;

@@ -43,7 +43,7 @@ async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> Outco
     group.kill(WIPED_MEMBER).await;
     std::fs::remove_dir_all(group.root(WIPED_MEMBER))?;
     group.start(WIPED_MEMBER).await?;
-    peer.hang_up(&leader);
+    peer.disconnect(&leader);
     group.leader(&[WIPED_MEMBER]).await;
     assert_eq!(send_to_new_leader(&peer, &leader, IDLE_TOPIC, "new").await?, QueueOffset(40));
     until("the group at 40 gets it", async || {

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::child::Child;
-use crate::support::{Outcome, PATIENT, broker_table, free_port};
+use crate::support::{NO_FAST_FAILURE, Outcome, broker_table, free_port};
 
 /// `mqcontainer bench` in the folder of a container, so that it asks the NameServer that is configured there.
 fn bench(dir: &Path, arguments: &[&str]) -> Command {
@@ -113,7 +113,7 @@ fn results_are_printed_when_the_server_dies_during_a_run() -> Outcome<()> {
 
 #[test]
 fn rejected_oneway_messages_are_not_counted_as_sent() -> Outcome<()> {
-    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n" + PATIENT;
+    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n" + NO_FAST_FAILURE;
     let mut server = Child::start_with(&tables)?;
     server.wait_until_ready()?;
     let send = |size: &str| {
@@ -158,7 +158,7 @@ fn invalid_arguments_produce_helpful_errors() -> Outcome<()> {
 #[test]
 fn a_configuration_after_bench_is_ignored_with_a_warning() -> Outcome<()> {
     const WARNING: &str = "warning: -c after bench has no effect";
-    let mut server = Child::start_with(&(broker_table("b0", free_port()) + PATIENT))?;
+    let mut server = Child::start_with(&(broker_table("b0", free_port()) + NO_FAST_FAILURE))?;
     server.wait_until_ready()?;
     let run = |dir: &Path, arguments: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));

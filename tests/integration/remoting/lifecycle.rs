@@ -54,7 +54,7 @@ async fn closing_port_drains_pending_responses() {
     let commands: Vec<_> = (0..5).map(|n| request(HOLD, n, b"last words")).collect();
     peer.send_bytes(&encode_frames(&commands)).await;
     until("all are held", || server.service.held() == 5).await;
-    let Server { script: service, opened: port, dispatch, .. } = server;
+    let Server { service, port, dispatch, .. } = server;
     let closing = tokio::spawn(port.close());
     idle.expect_closed().await;
     // Requests that come after the stop are not read.
@@ -75,7 +75,7 @@ async fn drain_times_out() {
     let mut peer = server.peer().await;
     peer.send(&request(HOLD, 1, b"")).await;
     until("it is held", || server.service.held() == 1).await;
-    let Server { script: service, opened: port, transport, .. } = server;
+    let Server { service, port, transport, .. } = server;
     let counters = Arc::clone(port.counters());
     with_deadline(port.close()).await;
     peer.expect_closed().await;
@@ -88,7 +88,7 @@ async fn drain_times_out() {
 async fn a_port_can_be_closed_and_opened_again() {
     let server = Server::start(Limits::default());
     let address = server.address();
-    let Server { script: service, opened: port, dispatch, .. } = server;
+    let Server { service, port, dispatch, .. } = server;
     let mut port = port;
     for round in 0..3 {
         let mut peer = Peer::connect(address).await;

@@ -189,7 +189,7 @@ async fn closing_port_drains_then_refuses_connections() {
         let (completed, abandoned) = (fixture.call(request(HOLD, 0, b"")), fixture.call(request(HOLD, 0, b"")));
         until("both are there", || fixture.server.service.held() == 2).await;
         let Fixture { server, client, .. } = fixture;
-        let Server { opened: port, script: service, transport, .. } = server;
+        let Server { port, service, transport, .. } = server;
         let address = port.address().to_string();
         let closing = tokio::spawn(port.close());
         until("nobody listens", || std::net::TcpStream::connect(&address).is_err()).await;

@@ -12,7 +12,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
 use crate::support::process::Process;
-use crate::support::{Outcome, PATIENT, Peer, Running, configuration, free_port, until};
+use crate::support::{NO_FAST_FAILURE, Outcome, Peer, Running, configuration, free_port, until};
 
 /// The directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
@@ -101,7 +101,7 @@ fn config_tables(dir: &Path, names: &[&'static str]) -> (String, Addresses) {
                  dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
             ),
         };
-        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{SETTINGS}{PATIENT}")
+        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{SETTINGS}{NO_FAST_FAILURE}")
     };
     let addresses = names.iter().map(|name| (*name, format!("127.0.0.1:{}", ports[name]))).collect();
     (names.iter().map(table).collect(), addresses)

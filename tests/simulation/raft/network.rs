@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqcontainer::protocol::ha::Epoch;
 
 use crate::raft::log::Record;
-use crate::support::chance::Chance;
+use crate::support::rng::SeededRng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
@@ -43,7 +43,7 @@ pub struct Stream {
 
 #[derive(Debug)]
 pub struct Network {
-    pub rng: Chance,
+    pub rng: SeededRng,
     pub lost_permille: i64,
     pub duplicated_permille: i64,
     pub late_permille: i64,
@@ -54,7 +54,7 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(mut rng: Chance) -> Network {
+    pub fn new(mut rng: SeededRng) -> Network {
         let lost_permille = [0, 10, 100, 300][rng.below(4)];
         let duplicated_permille = [0, 20, 200][rng.below(3)];
         let late_permille = [0, 20, 150][rng.below(3)];

@@ -15,7 +15,7 @@ use raft_oracle::{Config, RawNode, StateRole};
 
 use crate::raft::log::Log;
 use crate::raft::member::index;
-use crate::support::chance::Chance;
+use crate::support::rng::SeededRng;
 
 /// What both must agree on, for one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -343,7 +343,7 @@ impl Pair {
     }
 }
 
-fn random_step(rng: &mut Chance, count: usize) -> Step {
+fn random_step(rng: &mut SeededRng, count: usize) -> Step {
     let member = rng.below(count);
     match rng.below(10) {
         0..=2 => Step::Campaign(member),
@@ -358,7 +358,7 @@ fn random_step(rng: &mut Chance, count: usize) -> Step {
 
 /// One schedule; how many terms had a leader, and whether something was cut back.
 fn run(seed: u64) -> (i32, u64) {
-    let mut rng = Chance::new(seed);
+    let mut rng = SeededRng::new(seed);
     let count = [1, 2, 3, 3, 5, 5][rng.below(6)];
     let mut pair =
         Pair { native: NativeCluster::new(count), oracle: OracleCluster::new(count), partition: (0..count).collect() };

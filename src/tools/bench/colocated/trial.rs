@@ -270,7 +270,7 @@ mod tests {
         let trial = Trial { env: &env, arguments: &arguments, program, class_path: None, ports: Ports::default() };
         let mut samples = Vec::new();
         let kind = DeploymentKind::OneProcess;
-        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, metrics });
+        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, figures: metrics });
         let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has ended"), "{error}");
         assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));

@@ -121,7 +121,7 @@ impl Group {
             let peer = Peer::new();
             let response =
                 peer.call(address, Command { code, body: br#"["g"]"#.to_vec().into(), ..Command::default() }).await;
-            peer.hang_up(address);
+            peer.disconnect(address);
             response.ok()
         };
         let process_at = |address: &str| self.members.iter().position(|member| member.address[0] == address);

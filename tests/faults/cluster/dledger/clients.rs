@@ -97,7 +97,7 @@ impl LeaderWatcher {
                 .ok()
                 .and_then(Result::ok);
             if response.is_none() {
-                peer.hang_up(address);
+                peer.disconnect(address);
             }
             let is_leader = response.map(|status| status.master);
             self.claims.send_if_modified(|claims| claims.record(member, is_leader));
@@ -242,7 +242,7 @@ impl Producer {
             Err(error) => (outcome_from_error(error.as_ref()), error.to_string()),
         };
         if sent.is_err() {
-            self.peer.hang_up(address);
+            self.peer.disconnect(address);
         }
         self.history.record_outcome(self.index, value, &self.key, started_at, (outcome.0, &outcome.1));
         sent.ok()
@@ -300,7 +300,7 @@ impl Consumer {
                 Ok(Ok(bodies)) => bodies,
                 // A topic that nobody has sent to yet, a member that is behind.
                 Ok(Err(error)) if error.is::<Refused>() => continue,
-                Ok(Err(_)) | Err(_) => return self.peer.hang_up(address),
+                Ok(Err(_)) | Err(_) => return self.peer.disconnect(address),
             };
             for body in bodies {
                 let mut fields = body.split(' ');

@@ -10,7 +10,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Moment;
 use mqcontainer::raft::Role;
 
-use crate::support::chance::Chance;
+use crate::support::rng::SeededRng;
 
 const STEP_MILLIS: i64 = 10;
 const HEARTBEAT_MILLIS: i64 = 250;
@@ -53,7 +53,7 @@ pub struct Replica {
 
 pub struct World {
     pub now: i64,
-    pub rng: Chance,
+    pub rng: SeededRng,
     pub nodes: Vec<Node>,
     pub replicas: BTreeMap<i64, Replica>,
     /// From, to.
@@ -99,7 +99,7 @@ impl World {
         };
         let mut world = World {
             now: 0,
-            rng: Chance::new(seed),
+            rng: SeededRng::new(seed),
             nodes: (0..size).map(node).collect(),
             replicas: BTreeMap::new(),
             blocked_links: Vec::new(),

@@ -24,7 +24,7 @@ use crate::raft::invariants::votes::Votes;
 use crate::raft::log::Log;
 use crate::raft::member::{Machine, Process, id};
 use crate::raft::network::{Network, StreamId, StreamMessage};
-use crate::support::chance::Chance;
+use crate::support::rng::SeededRng;
 
 /// Microseconds of a second.
 const SECOND: i64 = 1_000_000;
@@ -117,10 +117,10 @@ pub struct World {
     queue: BTreeMap<(i64, u64), SimEvent>,
     next_sequence: u64,
     /// One stream of chance for each purpose.
-    fault_rng: Chance,
-    disk_rng: Chance,
-    producer_rng: Chance,
-    loss_rng: Chance,
+    fault_rng: SeededRng,
+    disk_rng: SeededRng,
+    producer_rng: SeededRng,
+    loss_rng: SeededRng,
     network: Network,
     machines: Vec<Machine>,
     /// Logs are synced before anything is said of them; otherwise only processes die.
@@ -174,7 +174,7 @@ pub fn run(seed: u64, bug: Option<Bug>, verbose: bool) -> Result<Coverage, Strin
 
 impl World {
     fn new(seed: u64, bug: Option<Bug>, verbose: bool) -> World {
-        let mut rng = Chance::new(seed);
+        let mut rng = SeededRng::new(seed);
         let voters = 1 + [0, 1, 2, 2, 2, 3, 4, 4][rng.below(8)];
         let spare = [0, 1, 2][rng.below(3)];
         let membership = Membership::initial((0..voters).map(id));
@@ -203,7 +203,7 @@ impl World {
             true => (0..11).collect(),
             false => (0..11).filter(|kind| *kind == 7 || rng.permille(350)).collect(),
         };
-        let rng_stream = |salt: u64| Chance::new(seed.wrapping_mul(31).wrapping_add(salt));
+        let rng_stream = |salt: u64| SeededRng::new(seed.wrapping_mul(31).wrapping_add(salt));
         let mut loss_rng = rng_stream(5);
         let wipes_disks = loss_rng.permille(200);
         let mut world = World {

@@ -22,7 +22,7 @@ const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
     /// `own::STEP_DOWN`. A slave that does not act heeds it too: it might begin to before its master has registered.
-    pub(in crate::broker) fn step_down(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
+    pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
             return Ok(ok());
         }

@@ -167,7 +167,7 @@ impl Leadership {
              explains, so it keeps all it has, serves reads and copies nothing. If the master's disk or path is wrong, mend that. If \
              the master's copy counts: touch {marker_path}, and restart this broker. If this copy counts: {remedy}",
             end = local.end,
-            mark = marker_path.display(),
+            marker_path = marker_path.display(),
         )
     }
 

@@ -97,8 +97,8 @@ pub(in crate::broker) fn on_lookup_done(
         (Err(error), _) => error,
         // The append of the first recall may still fail.
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
-        (Ok(_), Some(RecallState::Written)) => return respond_to_duplicate(core, &recall, actions),
-        (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_duplicate(core, &recall, actions),
+        (Ok(_), Some(RecallState::Written)) => return respond_to_repeated_recall(core, &recall, actions),
+        (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_repeated_recall(core, &recall, actions),
         (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= turn.time.wall => {
             already_due_error()
         }
@@ -111,7 +111,7 @@ pub(in crate::broker) fn on_lookup_done(
     actions.push(Action::Reply { to, response: rejection.to_response() });
 }
 
-fn respond_to_duplicate(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
+fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
     let response = recall.response(&core.turn);
     respond_to_duplicate(core, recall.to, response, actions);
 }
